@@ -18,6 +18,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/internal/cli"
+	"trinas/agent/internal/problem"
 	"trinas/agent/journal"
 )
 
@@ -79,6 +80,9 @@ func writePages(root *cobra.Command, dir string) error {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(dir, "trinas-events.7"), eventsPage(date), 0o644); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, "trinas-problems.7"), problemsPage(date), 0o644); err != nil {
 		return err
 	}
 	if err := writeTopics(dir, date); err != nil {
@@ -218,5 +222,24 @@ func eventsPage(date time.Time) []byte {
 		fmt.Fprintf(&b, "MESSAGE_ID %s\n\n", e.ID)
 	}
 	fmt.Fprint(&b, "# SEE ALSO\n**trinas-agent(1)**, **journalctl(1)**\n")
+	return md2man.Render(b.Bytes())
+}
+
+// problemsPage is the table of problems as a manual page.
+func problemsPage(date time.Time) []byte {
+	var b bytes.Buffer
+	pageHead(&b, "TRINAS-PROBLEMS", "7", date)
+	fmt.Fprint(&b, "# NAME\ntrinas-problems - what trinas health reports\n",
+		"# DESCRIPTION\nEach problem has one of the names below, which never change. **trinas health --json** has the name in the field",
+		" **check**, and **trinas health mute** takes it. **trinas health** gives the next step for each problem.\n",
+		"# PROBLEMS\n")
+	for _, k := range problem.Kinds() {
+		fmt.Fprintf(&b, "## %s\n%s. %s", k.Name, k.Severity, k.Meaning)
+		if k.NodeHealth != "" {
+			fmt.Fprintf(&b, " The node is then %s.", k.NodeHealth)
+		}
+		fmt.Fprint(&b, "\n\n")
+	}
+	fmt.Fprint(&b, "# SEE ALSO\n**trinas-health(1)**, **trinas-events(7)**\n")
 	return md2man.Render(b.Bytes())
 }

@@ -51,6 +51,7 @@ func TestManual(t *testing.T) {
 		"man/trinas-witness.7":        "trinas node survive",
 		"man/trinas-migrate.7":        "qm disk move 100 scsi0 vms\n",
 		"man/trinas-events.7":         "replica-failed",
+		"man/trinas-problems.7":       "CRITICAL. A volume has no primary",
 		"trinas.catalog":              "Subject: A replica has left service",
 		"completion/bash/trinas":      "complete -o default -F __start_trinas trinas",
 		"completion/zsh/_trinas":      "#compdef trinas",

@@ -25,6 +25,7 @@ import (
 	"trinas/agent/drill"
 	"trinas/agent/ha"
 	"trinas/agent/internal/cli"
+	"trinas/agent/internal/problem"
 	"trinas/agent/journal"
 	"trinas/replica/text"
 	"trinas/test/need"
@@ -39,7 +40,7 @@ import (
 const promised = "testdata/promise"
 
 // Goal: whatever was written against a release continues working: no command, flag, field of JSON, route of the control API, key of the
-// configuration, event, metric or option of the plugin is gone, and none has another type. What they do is the other tests' matter.
+// configuration, event, problem, metric or option of the plugin is gone, and none has another type. What they do is the other tests' matter.
 func TestPromise(t *testing.T) {
 	have := offered(t)
 	if file := os.Getenv("PROMISE"); file != "" {
@@ -68,6 +69,9 @@ func offered(t *testing.T) (all []string) {
 	})
 	for _, e := range journal.Events() {
 		add("event %s %s", e.Name, e.ID)
+	}
+	for _, k := range problem.Kinds() {
+		add("problem %s", k.Name)
 	}
 	keys(add, "", reflect.TypeFor[config.Config]())
 	fields(add, "check[]", reflect.TypeFor[check.Finding]())

@@ -40,7 +40,7 @@ config=/etc/trinas/trinas.toml
 # target DIR: prints where the files go that the package has in DIR; nothing if they are left out.
 target() {
     case $1 in
-    etc/*) [ $system = no ] || echo "/$1" ;;
+    etc/* | usr/share/pve-manager/*) [ $system = no ] || echo "/$1" ;;
     usr/share/perl5*) echo "$perldir${1#usr/share/perl5}" ;;
     usr/share/zsh/vendor-completions) echo "$prefix/share/zsh/$([ "$prefix" = /usr ] && echo vendor-completions || echo site-functions)" ;;
     *) echo "$prefix/${1#usr/}" ;;

@@ -34,10 +34,12 @@ type (
 	Problem       = status.Problem
 	ProblemObject = status.Object
 	MutedProblem  = status.MutedProblem
-	Health        = status.Health
-	Machine       = status.Machine
-	Service       = status.Service
-	Wait          = status.Wait
+	// ProblemKind describes the problems that have one Check.
+	ProblemKind = status.Kind
+	Health      = status.Health
+	Machine     = status.Machine
+	Service     = status.Service
+	Wait        = status.Wait
 )
 
 // The values of Health, from best to worst.

@@ -78,20 +78,12 @@ func (n *Node) ownHealth() (Health, string) {
 	} else if n.Err() != nil {
 		j.Add(Unfit, "its log has failed")
 	}
-	if n.speed.IsSlow() {
-		j.Add(Unfit, "the disk of its log is slow")
-	}
-	if lack := n.dataDirSpace().Shortage(); lack != "" {
-		j.Add(Unfit, lack)
+	for _, c := range n.ownConditions() {
+		j.Add(c.kind.NodeHealth, c.reason)
 	}
 	for _, p := range n.Pools() {
 		if p.Lack != "" && p.Name != DefaultPool {
 			j.Add(Degraded, fmt.Sprintf("its pool %s accepts no new data", p.Name))
-		}
-	}
-	if n.IsWitness() {
-		if err := n.witness.Failure(); err != nil {
-			j.Add(Unfit, "it cannot store its votes: "+err.Error())
 		}
 	}
 	if r := n.reachOf(cluster.Group); r.cutOff {
@@ -99,9 +91,6 @@ func (n *Node) ownHealth() (Health, string) {
 	}
 	if n.diskless != nil {
 		j.Add(Degraded, "it runs without its data disk")
-	}
-	if n.incarnations.HasLoss() {
-		j.Add(Degraded, "it has lost data that it had acknowledged, and has no vote until the others have brought it up to date")
 	}
 	for _, f := range n.supervisor.Failures() {
 		switch {

@@ -64,20 +64,20 @@ func (n *Node) damageProblems() (l status.Problems) {
 		if volumes := n.cluster.State().Volumes; len(volumes) > 0 {
 			anyVolume = volumes[0].Name
 		}
-		l.Add(Warning, "file-damaged", ProblemObject{Nodes: n.identity.Name, File: text.Name(d.Path)},
+		l.Add(status.FileDamaged, ProblemObject{Nodes: n.identity.Name, File: text.Name(d.Path)},
 			fmt.Sprintf("run trinas verify %s --repair before that node restarts, and check its disk", cmp.Or(d.Volume, anyVolume)),
 			"%s needs the file %s at its next start, and it is damaged: %s", n.identity.Name, d.Path, d.Cause)
 	}
 	for g, lost := range n.lostObjects {
-		severity, next := Warning, "check that node's disk; the other replicas supply the data automatically, and trinas verify "+g.Name+" lists what they cannot"
+		kind, next := status.DataLost, "check that node's disk; the other replicas supply the data automatically, and trinas verify "+g.Name+" lists what they cannot"
 		if !n.hasPeers(volume.ID(g.ID)) {
-			severity, next = Critical, "there is no other replica: trinas verify "+g.Name+" lists the files; restore them from a backup, or copy what is left with trinas rescue"
+			kind.Severity, next = Critical, "there is no other replica: trinas verify "+g.Name+" lists the files; restore them from a backup, or copy what is left with trinas rescue"
 		}
 		what := fmt.Sprint(text.Name(g.Volume.Path(lost[0].ID)))
 		if len(lost) > 1 {
 			what += fmt.Sprintf(" and %d more", len(lost)-1)
 		}
-		l.Add(severity, "data-lost", n.replicaObject(g.ID), next, "the replica of volume %s on %s has lost data or checksums of %s", g.Name, n.identity.Name, what)
+		l.Add(kind, n.replicaObject(g.ID), next, "the replica of volume %s on %s has lost data or checksums of %s", g.Name, n.identity.Name, what)
 	}
 	return l
 }

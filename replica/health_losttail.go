@@ -25,11 +25,10 @@ func (n *Node) lostTailProblems() (l status.Problems) {
 			names = append(names, n.cluster.NodeName(id))
 		}
 		awaited := text.List(names, "and")
-		l.Add(Warning, "election-waits", n.replicaObject(g.ID), "start "+awaited+"; otherwise wait, and the others continue without those writes",
+		l.Add(status.ElectionWaits, n.replicaObject(g.ID), "start "+awaited+"; otherwise wait, and the others continue without those writes",
 			"the election for %s waits for %s: the log on %s has lost writes that may have been acknowledged; at most %s is left",
 			n.groupSubject(g.ID), awaited, n.identity.Name, wait.Left.Round(time.Second))
 	}
-	const check = "writes-maybe-lost"
 	s, lost := n.cluster.State(), n.incarnations.LostWrites()
 	for _, id := range slices.Sorted(maps.Keys(lost)) {
 		what, next := "the images are not known", "check the file systems and the newest data of the volume's guests"
@@ -47,7 +46,7 @@ func (n *Node) lostTailProblems() (l status.Problems) {
 		}
 		object := n.replicaObject(id)
 		object.Time = lost[id].Time.Unix()
-		l.Add(Warning, check, object, next+", and that node's disk; this warning ends after 7 days, or with trinas health mute "+check,
+		l.Add(status.WritesMaybeLost, object, next+", and that node's disk; this warning ends after 7 days, or with trinas health mute "+status.WritesMaybeLost.Name,
 			"the last writes to %s before %s stopped may be lost: %s (noticed %s)",
 			n.groupSubject(id), n.identity.Name, what, lost[id].Time.UTC().Format("2006-01-02 15:04 UTC"))
 	}

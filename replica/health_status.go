@@ -88,6 +88,11 @@ func (n *Node) nodeStatus(s *cluster.State, m *cluster.Member, clockAhead time.D
 			ns.ReachedBy = &by
 		}
 	}
+	if m.ID == n.id {
+		ns.Host = n.hostReport.Load().Host
+	} else if r, _, ok := n.peers.Latest(m.ID); ok {
+		ns.Host = r.Machine.Host
+	}
 	ns.AddressTrouble, ns.AddressRemedy = n.addresses.Trouble(*m)
 	ns.Health, ns.HealthReason = n.healthOf(m)
 	if links := n.links.Links(m.ID); len(links) > 0 {

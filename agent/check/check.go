@@ -103,6 +103,7 @@ func probes(witness bool) (all []probe) {
 		{mtuCheck, checkMTU, checkMTU},
 		{certificatesCheck, checkCertificates, checkCertificates},
 		{mountsCheck, checkMounts, nil},
+		{guestsCheck, checkGuests, nil},
 	} {
 		if !witness {
 			all = append(all, probe{p.name, p.onData})
@@ -187,6 +188,8 @@ func SplitText(s *replica.Split) string {
 		s.Since.Local().Format("2006-01-02 15:04:05"), strings.Join(s.Nodes, ", "))
 }
 
+const nextSameVersion = "install the same version on all nodes, one after the other"
+
 func checkVersions(_ context.Context, s Subject, _ Host) []Finding {
 	ours, whose := s.Version, "this program"
 	var out []Finding
@@ -204,7 +207,7 @@ func checkVersions(_ context.Context, s Subject, _ Host) []Finding {
 			case p.Error != "": // the network's matter
 			case p.Version != ours:
 				out = append(out, versionsCheck.warning(fmt.Sprintf("%s here is trinas %s, on %s it is %s", whose, ours, p.Node, p.Version),
-					"install the same version on all nodes, one after the other"))
+					nextSameVersion))
 			default:
 				same++
 			}

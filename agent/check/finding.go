@@ -50,6 +50,7 @@ const (
 	configurationCheck name = "configuration"
 	diskCheck          name = "disk"
 	fileSystemCheck    name = "file system"
+	guestsCheck        name = "guests"
 	limitsCheck        name = "limits"
 	machineCheck       name = "machine"
 	marginCheck        name = "margin"

@@ -39,13 +39,17 @@ func remembers(m mounts.Mount) bool {
 		func(name string) bool { return m.Option(name) != "0" })
 }
 
+func isSoft(m mounts.Mount) bool {
+	return slices.Contains(m.Options, "soft") || slices.Contains(m.Options, "softerr")
+}
+
 func judgeMount(m mounts.Mount) Finding {
 	has := func(o string) bool { return slices.Contains(m.Options, o) }
 	bad := func(level Level, why string) Finding {
 		return mountsCheck.finding(level, m.Dir+" ("+m.Source+") "+why, mountRemedy)
 	}
 	switch {
-	case has("soft") || has("softerr"):
+	case isSoft(m):
 		return bad(Error, "is mounted soft: during a failover, guests' writes fail and data is lost")
 	case m.Option("vers") != "3" && !has("vers=3.0"):
 		return bad(Error, fmt.Sprintf("is mounted with NFS version %q; trinas speaks 3", m.Option("vers")))

@@ -52,11 +52,15 @@ func judgeUnit(p map[string]string, agent int) Finding {
 		return unitCheck.warning(fmt.Sprintf("the agent (process %d) was not started by the unit, so a reboot would not start it the same way", agent),
 			"stop it, then systemctl start trinas")
 	case p["UnitFileState"] != "enabled":
-		return unitCheck.warning("trinas.service is "+orNone(p["UnitFileState"])+": it does not start after a reboot", "systemctl enable trinas.service trinas.socket")
+		return notEnabled(orNone(p["UnitFileState"]))
 	case restarts > 0:
 		return unitCheck.warning(fmt.Sprintf("systemd had to restart the agent %d times", restarts), journal)
 	}
 	return unitCheck.ok("trinas.service is enabled and %s", orNone(p["ActiveState"]))
+}
+
+func notEnabled(state string) Finding {
+	return unitCheck.warning("trinas.service is "+state+": it does not start after a reboot", "systemctl enable trinas.service trinas.socket")
 }
 
 func orNone(s string) string {

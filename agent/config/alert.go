@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/pelletier/go-toml/v2"
 )
 
 // Alert is the table [alert]: messages about changes of the health verdict. Command takes the place
@@ -43,4 +45,39 @@ func (a Alert) Validate() error {
 		return err
 	}
 	return inRange("alert.interval", a.Interval, 0, Duration(24*time.Hour))
+}
+
+// LoadAlert returns the defaults with alert.mail and alert.command from the file at path. Unlike LoadFile, it
+// ignores all mistakes elsewhere, because an alert must be able to report them. If those two keys are unusable,
+// mail goes to root.
+func LoadAlert(path string) Alert {
+	a := Default().Alert
+	b, err := readFile(path, true)
+	if err == nil {
+		b, err = DecodeText(b)
+	}
+	if err != nil {
+		return a
+	}
+	var file struct {
+		Alert struct{ Mail, Command *string }
+	}
+	if toml.Unmarshal(b, &file) != nil {
+		for _, l := range splitLines(b) {
+			if key := strings.ToLower(l.key); key == "alert.mail" || key == "alert.command" {
+				_ = toml.Unmarshal([]byte(key+" = "+l.value), &file) // a line with a mistake is skipped
+			}
+		}
+	}
+	if command := file.Alert.Command; command != nil {
+		if a.Command = *command; a.Validate() != nil {
+			a.Command = ""
+		}
+	}
+	if mail := file.Alert.Mail; mail != nil {
+		if a.Mail = *mail; a.Validate() != nil {
+			a.Mail = Default().Alert.Mail
+		}
+	}
+	return a
 }

@@ -48,10 +48,16 @@ func parse(b []byte, c *Config) error {
 // badKey is a key that is unknown, or whose value has the wrong form.
 type badKey struct{ key, message string }
 
+// maxBadKeys bounds the search in one table. Only one key is reported, and advice takes time.
+const maxBadKeys = 50
+
 // checkTable compares the values of a TOML table with the struct that is to hold them. prefix is
 // the table's name and a dot.
 func checkTable(table reflect.Type, values map[string]any, prefix string) (bad []badKey) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if len(bad) >= maxBadKeys {
+			break
+		}
 		key := prefix + name
 		t := typeOfKey(table, name)
 		inner, isTable := values[name].(map[string]any)

@@ -3,15 +3,22 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 )
 
+// maxFileBytes is about twenty times the size of the example file.
+const maxFileBytes = 256 << 10
+
 // readFile returns the bytes of the configuration file. An optional one that is missing has none. A link
 // that leads nowhere is not a missing file: the admin has a configuration, and the agent would ignore it.
 func readFile(path string, optional bool) ([]byte, error) {
-	b, err := os.ReadFile(path)
+	b, err := readStart(path, maxFileBytes+1)
+	if len(b) > maxFileBytes {
+		return nil, fmt.Errorf("read configuration: %s is larger than %d KiB, which is the limit: give the right file, or shorten it", path, maxFileBytes>>10)
+	}
 	if err == nil {
 		return b, nil
 	}
@@ -27,6 +34,15 @@ func readFile(path string, optional bool) ([]byte, error) {
 			err, filepath.Dir(Path), Path)
 	}
 	return nil, fmt.Errorf("read configuration: %w", err)
+}
+
+func readStart(path string, size int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, size))
 }
 
 // brokenLink returns the symbolic link on the way to a file whose target cannot be reached, or "".

@@ -2,8 +2,10 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 )
@@ -26,5 +28,19 @@ func TestLoad_Links(t *testing.T) {
 		if _, err := Load(at(name), true); err == nil || !strings.Contains(err.Error(), at(link)+" is a link to hidden") {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+// Goal: an endless file is refused at the limit, and a file below it is judged whatever it holds.
+func TestLoadFile_Limit(t *testing.T) {
+	if _, err := LoadFile("/dev/zero", false); err == nil || !strings.Contains(err.Error(), "larger than 256 KiB") {
+		t.Errorf("an endless file: %v", err)
+	}
+	values := map[string]any{}
+	for i := range 20_000 {
+		values[fmt.Sprint("key", i)] = int64(1)
+	}
+	if bad := checkTable(reflect.TypeFor[Config](), values, ""); len(bad) != maxBadKeys {
+		t.Errorf("%d keys were examined", len(bad))
 	}
 }

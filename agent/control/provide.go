@@ -63,10 +63,10 @@ func everyNode(ctx context.Context, c Cluster, nodes []string) error {
 
 // lacks says what keeps a node of Proxmox from using volumes; "" for nothing.
 func lacks(status replica.Status, peers []replica.PeerProbe, node string) string {
-	member := slices.IndexFunc(status.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && strings.EqualFold(n.Name, node) })
-	peer := slices.IndexFunc(peers, func(p replica.PeerProbe) bool { return strings.EqualFold(p.Node, node) })
+	member := slices.IndexFunc(status.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && n.IsOn(node) })
+	peer := slices.IndexFunc(peers, func(p replica.PeerProbe) bool { return member >= 0 && p.Node == status.Nodes[member].Name })
 	switch {
-	case strings.EqualFold(status.Node.Name, node):
+	case status.Node.IsOn(node):
 		return ""
 	case member < 0 || peer < 0:
 		return "not in this trinas cluster (apt install trinas there, see trinas status)"

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"trinas/nfsgw/nfs3"
@@ -41,6 +42,8 @@ type Host struct {
 	quit    chan struct{}
 	running sync.WaitGroup
 
+	inDrill atomic.Bool // now is not nil
+
 	mu     sync.Mutex // guards below
 	closed bool
 	now    *running // nil: no session
@@ -67,6 +70,9 @@ func NewHost(opt HostOptions) *Host {
 	}
 	return h
 }
+
+// InDrill reports whether this node takes part in a drill. It never blocks.
+func (h *Host) InDrill() bool { return h.inDrill.Load() }
 
 func (h *Host) statePath() string { return filepath.Join(h.opt.Dir, StateName) }
 
@@ -96,6 +102,7 @@ func (h *Host) start(s session, st *state, acknowledged uint64, last, until time
 	}
 	r.probe = startProbe(file, st, primary, acknowledged, last)
 	h.now = r
+	h.inDrill.Store(true)
 	h.running.Go(func() { h.expire(r) })
 }
 
@@ -142,6 +149,7 @@ func (h *Host) end(ctx context.Context, r *running) error {
 		return nil
 	}
 	h.now = nil
+	h.inDrill.Store(false)
 	close(r.over)
 	h.opt.Log.Info("drill ended", "event", "drill-end", "volume", r.Volume)
 	return r.state.remove()

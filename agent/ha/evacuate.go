@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -234,4 +235,9 @@ func NodeName(dir pve.Dir, name string) string {
 		return nodes[i]
 	}
 	return ""
+}
+
+// LocalNode is NodeName for the node on this host. It follows a host that was renamed.
+func LocalNode(dir pve.Dir, name string) string {
+	return cmp.Or(NodeName(dir, pve.HostName()), NodeName(dir, name))
 }

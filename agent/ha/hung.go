@@ -5,11 +5,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"trinas/agent/internal/problem"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -61,11 +60,11 @@ func (h *HungGuests) look(now time.Time) error {
 		return err
 	}
 	var problems []replica.Problem
-	for _, node := range nodes {
-		if hung := h.runningOn(node, guests, storages); len(hung) > 0 {
-			problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "guests-hang", Object: replica.ProblemObject{Nodes: node},
-				Text: fmt.Sprintf("guests hang on %s, which is online while its agent is unreachable: %s", node, nameSome(hung)), Guests: strings.Join(hung, " "),
-				Next: fmt.Sprintf("on %s: systemctl status trinas, and check its storage network; if that takes long, reset the node, so that HA recovers its guests", node)})
+	for _, n := range nodes {
+		if node, hung := n.Name, h.runningOn(n, guests, storages); len(hung) > 0 {
+			problems = append(problems, problem.OfGuests(hung, problem.GuestsHang.Problem(replica.ProblemObject{Nodes: node},
+				fmt.Sprintf("on %s: systemctl status trinas, and check its storage network; if that takes long, reset the node, so that HA recovers its guests", node),
+				"guests hang on %s, which is online while its agent is unreachable: %s", node, nameSome(hung))))
 		}
 	}
 	h.store(problems)
@@ -74,7 +73,7 @@ func (h *HungGuests) look(now time.Time) error {
 
 // withoutAgent returns the nodes that have been online without an agent for hungAfter. It reads no file
 // while all agents are connected.
-func (h *HungGuests) withoutAgent(now time.Time) (nodes []string, err error) {
+func (h *HungGuests) withoutAgent(now time.Time) (nodes []replica.NodeStatus, err error) {
 	st := h.Status()
 	if st.Cluster.Primary == "" {
 		h.since = nil
@@ -91,26 +90,26 @@ func (h *HungGuests) withoutAgent(now time.Time) (nodes []string, err error) {
 	}
 	since := map[string]time.Time{}
 	for _, n := range away {
-		if slices.ContainsFunc(q.Online, func(name string) bool { return strings.EqualFold(name, n.Name) }) {
+		if slices.ContainsFunc(q.Online, n.IsOn) {
 			since[n.Name] = cmp.Or(h.since[n.Name], now)
 		}
 	}
 	h.since = since
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(since)), func(node string) bool { return now.Sub(since[node]) < hungAfter }), nil
+	return slices.DeleteFunc(away, func(n replica.NodeStatus) bool { return now.Sub(cmp.Or(since[n.Name], now)) < hungAfter }), nil
 }
 
 // runningOn returns the guests of a node that have a disk active there.
-func (h *HungGuests) runningOn(node string, guests []pve.Guest, storages []pve.Storage) (running []string) {
+func (h *HungGuests) runningOn(node replica.NodeStatus, guests []pve.Guest, storages []pve.Storage) (running []string) {
 	type image struct{ volume, path string }
 	active := map[image]bool{}
 	for _, s := range storages {
 		images, _ := h.Images(s.Volume) // see the field
 		for _, i := range images {
-			active[image{s.Volume, i.Path}] = slices.Contains(i.Writers, node)
+			active[image{s.Volume, i.Path}] = slices.Contains(i.Writers, node.Name)
 		}
 	}
 	for _, g := range guests {
-		if strings.EqualFold(g.Node, node) && slices.ContainsFunc(disksOf(g, storages), func(d disk) bool { return active[image{d.Volume, d.path}] }) {
+		if node.IsOn(g.Node) && slices.ContainsFunc(disksOf(g, storages), func(d disk) bool { return active[image{d.Volume, d.path}] }) {
 			running = append(running, g.SID)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"trinas/agent/internal/problem"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -59,7 +60,7 @@ func (c *Cluster) units(rules ruleSet, st replica.Status) (all []*unit) {
 
 // hasStorageOn reports whether a node can serve the unit's disks whenever its agent runs.
 func (u *unit) hasStorageOn(node string, st replica.Status) bool {
-	return slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Witness && strings.EqualFold(n.Name, node) }) &&
+	return slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Witness && n.IsOn(node) }) &&
 		!slices.ContainsFunc(u.guests, func(m managed) bool { return len(m.storageReasons(node)) > 0 })
 }
 
@@ -68,7 +69,7 @@ func (u *unit) hasStorageOn(node string, st replica.Status) bool {
 func (u *unit) hasReplicasOn(node string, st replica.Status) bool {
 	return !slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool {
 		return slices.ContainsFunc(u.guests, func(m managed) bool { return slices.Contains(m.volumes(), v.Name) }) &&
-			!slices.ContainsFunc(v.DataNodes(), func(name string) bool { return strings.EqualFold(name, node) })
+			!slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return n.IsOn(node) && slices.Contains(v.DataNodes(), n.Name) })
 	})
 }
 
@@ -109,10 +110,9 @@ func Problems(c Cluster, st replica.Status) (problems []replica.Problem) {
 		}
 	}
 	for _, nodes := range slices.Sorted(maps.Keys(byNodes)) {
-		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "ha-node-without-storage",
-			Object: replica.ProblemObject{Nodes: nodes},
-			Text:   fmt.Sprintf("HA may place %s on %s, where the storage is not available", nameSome(byNodes[nodes]), strings.ReplaceAll(nodes, " ", ", ")),
-			Next:   "run trinas ha advise --apply; it names those of your own rules that you have to change"})
+		problems = append(problems, problem.HANodeWithoutStorage.Problem(replica.ProblemObject{Nodes: nodes},
+			"run trinas ha advise --apply; it names those of your own rules that you have to change",
+			"HA may place %s on %s, where the storage is not available", nameSome(byNodes[nodes]), strings.ReplaceAll(nodes, " ", ", ")))
 	}
 	return problems
 }

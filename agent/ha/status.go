@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"trinas/replica"
 )
@@ -71,7 +70,7 @@ func primaryOf(st replica.Status, volume string) string {
 
 // trinasReasons lists the reasons why the node's agent could not serve the guest.
 func trinasReasons(m *managed, node string, st replica.Status) (reasons []string) {
-	i := slices.IndexFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && strings.EqualFold(n.Name, node) })
+	i := slices.IndexFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && n.IsOn(node) })
 	switch {
 	case i < 0:
 		return []string{"it is not a member of the trinas cluster"}

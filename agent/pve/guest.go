@@ -17,6 +17,8 @@ type Storage struct {
 	ID     string
 	Volume string   // of trinas
 	Nodes  []string // the only nodes that may use it; none: all
+	// Formats is the option trinas-formats: "raw", "all", or "" if it is not set.
+	Formats string
 }
 
 // Storages reads those of type trinas that are not disabled.
@@ -28,7 +30,7 @@ func (d Dir) Storages() ([]Storage, error) {
 	var out []Storage
 	for _, s := range parseSections(raw) {
 		if s.kind == "trinas" && !s.on("disable") {
-			out = append(out, Storage{ID: s.id, Volume: cmp.Or(s.values["trinas-volume"], s.id), Nodes: list(s.values["nodes"])})
+			out = append(out, Storage{ID: s.id, Volume: cmp.Or(s.values["trinas-volume"], s.id), Nodes: list(s.values["nodes"]), Formats: s.values["trinas-formats"]})
 		}
 	}
 	return out, nil

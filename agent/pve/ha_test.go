@@ -104,7 +104,7 @@ func TestGuests(t *testing.T) {
 		"nodes/pve2/qemu-server/notes.txt": "x",
 	})
 	storages, err := d.Storages()
-	if err != nil || !reflect.DeepEqual(storages, []Storage{{"vms", "vms", []string{"pve1", "pve2"}}, {"other", "v2", []string{}}}) {
+	if err != nil || !reflect.DeepEqual(storages, []Storage{{"vms", "vms", []string{"pve1", "pve2"}, ""}, {"other", "v2", []string{}, ""}}) {
 		t.Errorf("storages %+v, %v", storages, err)
 	}
 	guests, err := d.Guests()

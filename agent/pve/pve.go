@@ -18,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path"
 	"regexp"
 	"strings"
@@ -179,4 +180,11 @@ func (d Dir) Invited() ([]string, error) {
 		}
 	}
 	return out, nil
+}
+
+// HostName returns the name that Proxmox gives this host, or "" if it cannot be read.
+func HostName() string {
+	full, _ := os.Hostname()
+	name, _, _ := strings.Cut(full, ".")
+	return name
 }

@@ -35,12 +35,12 @@ my $RETRY_SECONDS = 0.02; # while the agent's queue of connections is full
 # absent when the agent cannot have understood the request. late: the time was over. old: the agent's
 # level is too low.
 #
-# $what is the part of the request's path after the volume; limit: seconds; body: a reference to be
-# encoded; query: a hash reference; level: of the agent's API, when more than $LEVEL is needed.
+# $what is the part of the request's path after the volume, or a whole path; limit: seconds; body: a reference
+# to be encoded; query: a hash reference; level: of the agent's API, when more than $LEVEL is needed.
 sub ask {
     my ($scfg, $method, $what, %opt) = @_;
 
-    my $path = '/v1/volumes/' . escape($scfg->{'trinas-volume'}) . "/$what";
+    my $path = $what =~ m!\A/! ? $what : '/v1/volumes/' . escape($scfg->{'trinas-volume'}) . "/$what";
     my $query = $opt{query} // {};
     my @pairs = map { $_ . '=' . escape($query->{$_}) } grep { defined($query->{$_}) } sort keys %$query;
     $path .= '?' . join('&', @pairs) if @pairs;

@@ -6,7 +6,7 @@ package Trinas::Settings;
 # wrong value dies with the property's name.
 #
 # The schema has no patterns and no lengths: when Proxmox reads storage.cfg it drops a value that does not fit,
-# and the default would take its place, which is another volume. trinas-disks may be dropped: all nodes have the file.
+# and the default would take its place, which is another volume. trinas-disks and trinas-formats may be dropped: their defaults work too.
 
 use strict;
 use warnings;
@@ -38,12 +38,20 @@ sub properties {
             type => 'string',
             enum => ['nbd', 'file'],
         },
+        'trinas-formats' => {
+            title => 'Formats',
+            description => "The formats that Proxmox offers for new disks: only 'raw', which has NBD, instant snapshots "
+                . "and discard, or 'all'. Without it: all, and Proxmox's dialogs then choose qcow2.",
+            type => 'string',
+            enum => ['raw', 'all'],
+            default => 'raw', # only the dialog uses it
+        },
     };
 }
 
 # Where the dialog has each. Hidden is what nobody needs to choose, and format, where it would offer some that
 # cannot be used here.
-my @SHOWN = qw(content nodes disable prune-backups max-protected-backups trinas-volume);
+my @SHOWN = qw(content nodes disable prune-backups max-protected-backups trinas-volume trinas-formats);
 my @ADVANCED = qw(preallocation snapshot-as-volume-chain trinas-disks trinas-options);
 my @HIDDEN = qw(path shared content-dirs create-subdirs format bwlimit trinas-cluster);
 
@@ -64,6 +72,15 @@ sub dialog {
 
 # formats gives those that images can have, and the usual one.
 sub formats { return [{ raw => 1, qcow2 => 1 }, 'raw'] }
+
+# offered_formats gives the formats that Proxmox may choose for a storage's new disks, as get_formats does.
+sub offered_formats {
+    my ($scfg) = @_;
+
+    return { default => 'raw', valid => { raw => 1 } } if ($scfg->{'trinas-formats'} // 'all') eq 'raw';
+    my ($valid, $usual) = @{ formats() };
+    return { default => $scfg->{format} || $usual, valid => $valid };
+}
 
 # check_format dies when images of a storage cannot have it.
 sub check_format {

@@ -17,6 +17,7 @@ use Trinas::Cache;
 our $LIMIT = {
     status => 0.08, # of pvestatd
     check => 1,
+    remark => 2, # for what only adds a line to a task's log
     primary => 15, # for the volume to have one, before the storage is used; a node that is cut off says so after 10
     activate => 40,
     release => 5,

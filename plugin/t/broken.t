@@ -181,7 +181,7 @@ sub outcome {
 }
 
 # These never die: a guest's stop and pvestatd's round go on. And who the volume is needs no primary.
-my $never = qr/\A(?:check_connection|deactivate_\w+|on_delete_hook|status.*)\z/;
+my $never = qr/\A(?:deactivate_\w+|on_delete_hook|status.*)\z/;
 my $without_primary = qr/\A(?:activate_storage by pvestatd|get_identity)\z/;
 
 for my $state (sort keys %$states) {
@@ -190,6 +190,7 @@ for my $state (sort keys %$states) {
     my $all = { %$asking, %$looking };
     for my $name (sort keys %$all) {
         my $died = outcome($state, $name, $all->{$name});
+        next if $name eq 'check_connection' && $died eq ''; # it leaves an election to activate_storage
         my $fine = $name =~ $never || $name =~ $without_primary && $state !~ m/stopped|frozen/;
         like($died, $fine ? qr/\A\z/ : qr/\A[^\n]+\n\z/, "$state: $name: " . ($fine ? 'goes on' : 'one line'));
         is_deeply(\@looked, [], "$state: $name: looks at no file");

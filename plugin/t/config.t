@@ -61,11 +61,17 @@ is_deeply($data->{'sensitive-properties'}, {}, 'nothing is secret');
     my $elsewhere = { %{ $data->{'advanced-properties'} }, %{ $data->{'hidden-properties'} } };
     my @asked = grep { !$elsewhere->{$_} || !$options->{$_}->{optional} } keys %$options;
     is($data->{meta}->{'display-name'}, 'trinas (replicated)', 'the name in the Add menu');
-    is_deeply([sort @asked], [qw(content disable max-protected-backups nodes prune-backups trinas-volume)], 'asked at first sight');
+    is_deeply([sort @asked], [qw(content disable max-protected-backups nodes prune-backups trinas-formats trinas-volume)], 'asked at first sight');
     is_deeply([grep { !$own->{$_}->{title} || !$own->{$_}->{description} } keys %$own], [], 'each own property has a title and a description');
-    is_deeply([grep { defined($own->{$_}->{default}) } keys %$own], [], 'and no default, which a form would send as a value');
+    is_deeply([grep { defined($own->{$_}->{default}) } keys %$own], ['trinas-formats'], 'a default only where the form is to send it');
     is_deeply([grep { !$options->{$_} } keys %$own], [], 'every own property is an option');
 }
+
+# Proxmox's dialogs choose qcow2 if it is valid. An entry without the option stays as it was.
+my $both = { raw => 1, qcow2 => 1 };
+is_deeply($CLASS->get_formats({ 'trinas-formats' => 'raw', format => 'qcow2' }), { default => 'raw', valid => { raw => 1 } }, 'only raw');
+is_deeply($CLASS->get_formats({ format => 'qcow2' }), { default => 'qcow2', valid => $both }, 'without the option');
+is_deeply($CLASS->get_formats({ 'trinas-formats' => 'all' }), { default => 'raw', valid => $both }, 'all');
 
 my $made = $CLASS->check_config('vms', { content => 'images' }, 1, 1);
 is($made->{path}, '/mnt/pve/vms', 'path');
@@ -91,5 +97,7 @@ SKIP: {
     my $again = PVE::Storage::Plugin->parse_config('storage.cfg', PVE::Storage::Plugin->write_config('storage.cfg', $cfg));
     is_deeply($again->{ids}->{vms}, $cfg->{ids}->{vms}, 'written and read again');
 }
+
+is($made->{'trinas-formats'}, undef, 'reading storage.cfg sets no formats');
 
 done_testing();

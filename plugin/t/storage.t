@@ -49,11 +49,9 @@ sub dies {
     $agent = agent({ serving => JSON::false, cut_off => JSON::false, reason => 'no primary yet' });
     is($CLASS->check_connection('vms', $scfg), 1, 'an election passes');
     $agent = agent({ serving => JSON::false, cut_off => JSON::true, reason => "reaches\nnone" });
-    is_deeply([warnings_of(sub { is($CLASS->check_connection('vms', $scfg), 0, 'cut off') })],
-        ["storage 'vms': reaches none\n"], 'cut off: why');
+    is(dies(sub { $CLASS->check_connection('vms', $scfg) }), "reaches none\n", 'cut off: why');
     $agent = Trinas::FakeAgent->new(how => 'absent')->use_it();
-    like(join('', warnings_of(sub { is($CLASS->check_connection('vms', $scfg), 0, 'no agent') })),
-        qr/^storage 'vms': no agent answers at \S+: systemctl start trinas\n\z/, 'no agent: why');
+    like(dies(sub { $CLASS->check_connection('vms', $scfg) }), qr/^no agent answers at \S+: systemctl start trinas\n\z/, 'no agent: why');
     $agent = refusing(404, 'volume "vms": no such volume', '');
     is($CLASS->check_connection('vms', $scfg), 1, 'a refusal is left to activate_storage');
 }

@@ -98,7 +98,7 @@ for my $has (1, 0) {
     POSIX::mkfifo($fifo, oct(600)) or die "$fifo: $!";
     local $Trinas::Volume::LIMIT->{flush} = 1;
     my $late = qr/cannot flush '\Q$fifo\E': it takes more than 1 s/;
-    like(dies(sub { $CLASS->deactivate_volume('vms', $scfg, '100/vm-100-disk-1.raw') }), qr/stays active on this node: $late/, 'a flush that hangs');
+    like(dies(sub { $CLASS->deactivate_volume('vms', $scfg, '100/vm-100-disk-1.raw') }), qr/it stays active: $late/, 'a flush that hangs');
     like(dies(sub { $CLASS->volume_snapshot_rollback($scfg, 'vms', '100/vm-100-disk-1.raw', 's1') }), $late, '... before a rollback');
     is_deeply([grep { m/^POST/ } @{ $agent->asked() }], [], '... and nothing is changed');
 }

@@ -106,7 +106,7 @@ sub put {
     is(dies(sub { $CLASS->activate_volume('vms', $scfg, "100/$name") }),
         "cannot activate volume 'vms:100/$name': this node is cut off: reaches none: see trinas status\n", 'cut off: the reason');
     is_deeply([warnings_of(sub { is($CLASS->deactivate_volume('vms', $scfg, "100/$name"), 1, 'a stop never fails') })],
-        ["volume 'vms:100/$name' stays active on this node: no primary\n"], '... but tells');
+        ["if volume 'vms:100/$name' is active on this node, it stays active: no primary\n"], '... but tells');
     $agent = agent($scfg, over => { deactivate => [404, { error => 'no such image' }] });
     is_deeply([warnings_of(sub { $CLASS->deactivate_volume('vms', $scfg, "100/$name") })], [], 'an image that is gone');
 }

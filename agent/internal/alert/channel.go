@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -35,6 +36,8 @@ type Channel interface {
 	Send(ctx context.Context, m Message) (target string, err error)
 	// Check looks for reasons why no message would arrive. The target is "" if alerts are off.
 	Check(ctx context.Context) (target string, err error)
+	// Record adds changes to Proxmox's cluster log, if there is one. It also does so while alerts are off.
+	Record(ctx context.Context, changes []Change) error
 }
 
 // Local is a Channel that runs sendmail or the command as a child of this process.
@@ -42,19 +45,43 @@ type Local struct {
 	Config config.Alert
 	// Sendmail is the path of the program. "" means that this process must not send mail.
 	Sendmail string
+	// Proxmox gets root's mail as a notification, which has a severity.
+	Proxmox Proxmox
 }
 
 // The command line may contain a password, so events and errors name only the key.
 const commandTarget = "alert.command"
 
 func (l Local) target() string {
-	switch {
-	case l.Config.Command != "":
+	if l.Config.Command != "" {
 		return commandTarget
-	case l.Config.Mail != "":
-		return "mail to " + strings.Join(l.Config.Recipients(), ", ")
 	}
-	return ""
+	return describe(l.recipients())
+}
+
+// recipients says whether Proxmox gets a notification, and who gets a mail.
+func (l Local) recipients() (notify bool, mailTo []string) {
+	all := l.Config.Recipients()
+	if !slices.Contains(all, "root") || !l.Proxmox.takesRootMail() {
+		return false, all
+	}
+	return true, slices.DeleteFunc(all, func(to string) bool { return to == "root" })
+}
+
+func describe(notify bool, mailTo []string) string {
+	var ways []string
+	if notify {
+		ways = append(ways, proxmoxTarget)
+	}
+	if len(mailTo) > 0 {
+		ways = append(ways, "mail to "+strings.Join(mailTo, ", "))
+	}
+	return strings.Join(ways, ", and ")
+}
+
+// Record implements Channel.
+func (l Local) Record(ctx context.Context, changes []Change) error {
+	return l.Proxmox.record(ctx, changes)
 }
 
 // Send implements Channel.
@@ -70,17 +97,34 @@ func (l Local) Send(ctx context.Context, m Message) (string, error) {
 			err = fmt.Errorf("alert.command: %w; correct it in trinas.toml, then run trinas alert test", err)
 		}
 	default:
-		err = l.sendMail(ctx, m)
+		return l.notifyAndMail(ctx, m)
 	}
-	return l.target(), err
+	return commandTarget, err
 }
 
-func (l Local) sendMail(ctx context.Context, m Message) error {
+// notifyAndMail sends root a mail after all if Proxmox does not take the notification.
+func (l Local) notifyAndMail(ctx context.Context, m Message) (target string, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("it did not finish within %s", sendTimeout))
+	defer cancel()
+	notify, to := l.recipients()
+	target = describe(notify, to)
+	if notify {
+		if err := l.Proxmox.notify(ctx, m); err != nil {
+			to = l.Config.Recipients()
+			target = fmt.Sprintf("%s, because %s failed: %v", describe(false, to), proxmoxTarget, err)
+		}
+	}
+	if len(to) == 0 {
+		return target, nil
+	}
+	return target, l.sendMail(ctx, m, to)
+}
+
+func (l Local) sendMail(ctx context.Context, m Message, to []string) error {
 	if err := l.findSendmail(); err != nil {
 		return err
 	}
 	// The recipients are arguments, so no header can add one. config has checked their form.
-	to := l.Config.Recipients()
 	cmd := exec.Command(l.Sendmail, append([]string{"-i", "-Ftrinas"}, to...)...)
 	cmd.Stdin = strings.NewReader(m.mail(to))
 	if err := run(ctx, cmd, sendTimeout); err != nil {

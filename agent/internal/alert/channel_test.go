@@ -57,7 +57,7 @@ func served(t *testing.T, channel Channel) Service {
 		t.Fatal(err)
 	}
 	ended := make(chan error)
-	go func() { ended <- Serve(t.Context(), socket, func() (Channel, error) { return channel, nil }) }()
+	go func() { ended <- Serve(t.Context(), socket, func() Channel { return channel }) }()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -132,9 +132,9 @@ func TestChannel_Failures(t *testing.T) {
 	}{
 		{Local{}, "", "turned off"},
 		{Local{Config: root}, "not started by trinas.service", "not started by trinas.service"},
-		{Local{root, filepath.Join(dir, "none")}, "apt install postfix", "apt install postfix"},
-		{Local{root, script(t, dir, "sendmail", "echo queue; echo full >&2; exit 75")}, "", "exit status 75: queue; full"},
-		{Local{root, script(t, stopped, "sendmail", "")}, "not running", ""},
+		{Local{Config: root, Sendmail: filepath.Join(dir, "none")}, "apt install postfix", "apt install postfix"},
+		{Local{Config: root, Sendmail: script(t, dir, "sendmail", "echo queue; echo full >&2; exit 75")}, "", "exit status 75: queue; full"},
+		{Local{Config: root, Sendmail: script(t, stopped, "sendmail", "")}, "not running", ""},
 		{served(t, Local{Config: config.Alert{Command: "yes | head -c 1000000; exit 3 # secret"}}), "", "alert.command: exit status 3: y; y"},
 		{Service(filepath.Join(dir, "none")), "enable --now trinas-alert.socket", "enable --now trinas-alert.socket"},
 	} {

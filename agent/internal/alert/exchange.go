@@ -30,6 +30,9 @@ type view struct {
 	Problems []replica.Problem `json:"problems,omitempty"` // the worst ones
 	More     int               `json:"more,omitempty"`     // how many problems are left out
 	Muted    int               `json:"muted,omitempty"`    // how many are muted
+	// Releases up to 0.5.0 omit both.
+	Started int64 `json:"started,omitempty"` // when its monitor started, in nanoseconds since 1970
+	Drill   bool  `json:"drill,omitempty"`   // it takes part in a drill
 }
 
 func newView(st replica.Status, sending bool) view {

@@ -30,7 +30,9 @@ type testCluster struct {
 	mu   sync.Mutex
 	cut  map[[2]string]bool
 	sent []Message
-	log  strings.Builder
+	// recorded has the changes in the cluster log, each as "NODE +TEXT" or "NODE -TEXT".
+	recorded []string
+	log      strings.Builder
 }
 
 // testNode is a Node and a Channel. Its fields are guarded by the cluster's mutex.
@@ -41,7 +43,8 @@ type testNode struct {
 	monitor *Monitor // nil while the node is down
 	stop    func()
 
-	old      bool              // its agent has no alerts
+	old      bool // its agent has no alerts
+	drilling bool
 	passive  bool              // Options.Passive
 	fault    replica.Verdict   // a problem that only this node sees
 	further  []replica.Problem // warnings beside it
@@ -96,7 +99,7 @@ func (c *testCluster) start(names string) {
 		var running sync.WaitGroup
 		c.set(name, func(n *testNode) {
 			m := NewMonitor(Options{Node: n, Channel: n, Passive: n.passive, Delay: testDelay, Interval: testInterval,
-				Disk: n.disk, Log: slog.New(slog.NewTextHandler(c, nil))})
+				Drilling: n.isDrilling, Disk: n.disk, Log: slog.New(slog.NewTextHandler(c, nil))})
 			n.monitor, n.stop = m, func() { cancel(); running.Wait() }
 			if !n.old {
 				running.Go(func() { m.Run(ctx) })
@@ -230,6 +233,21 @@ func (n *testNode) Send(ctx context.Context, m Message) (string, error) {
 }
 
 func (n *testNode) Check(context.Context) (string, error) { return "the test", nil }
+
+func (n *testNode) isDrilling() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.drilling
+}
+
+func (n *testNode) Record(_ context.Context, changes []Change) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range changes {
+		n.recorded = append(n.recorded, n.Name+map[bool]string{false: " +", true: " -"}[c.Ended]+c.Text)
+	}
+	return nil
+}
 
 // awaitAttempt returns once a delivery of the node is in flight.
 func (c *testCluster) awaitAttempt(name string) {

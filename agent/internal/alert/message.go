@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/agent/internal/problem"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -31,6 +32,8 @@ type Message struct {
 	// New has problems that the last message lacked. Problems may have them too.
 	New   []replica.Problem `json:"new_problems,omitempty"`
 	Muted int               `json:"muted_problems,omitempty"` // how many an admin has muted
+	// Drill means that a drill is running or has just ended, and may be the cause.
+	Drill bool `json:"drill,omitempty"`
 }
 
 // isAboutNew reports whether new problems are the only reason for the message.
@@ -65,6 +68,9 @@ func (m Message) subject() string {
 			summary += fmt.Sprintf(" (and %d more)", more)
 		}
 	}
+	if m.Drill {
+		summary = "during a drill: " + summary
+	}
 	return oneLine(fmt.Sprintf("[trinas %s] %s", m.Cluster, summary), maxSubjectBytes)
 }
 
@@ -85,6 +91,9 @@ func (m Message) body() string {
 	default:
 		line("The health of the trinas cluster %s has changed from %s to %s.", m.Cluster, m.Previous, m.Verdict)
 	}
+	if m.Drill {
+		line("A drill (trinas drill) is running or has just ended, and may be the cause.")
+	}
 	line("")
 	problems, more := m.listed()
 	for _, p := range problems {
@@ -100,7 +109,7 @@ func (m Message) body() string {
 		line("There are %d more problems.", more)
 	}
 	line("")
-	if slices.ContainsFunc(m.Problems, func(p replica.Problem) bool { return p.Check == "no-majority" }) {
+	if slices.ContainsFunc(m.Problems, problem.NoMajority.Matches) {
 		line("If the other nodes are running and only cut off, they send their own message.")
 	}
 	line("Sent by node %s at %s.", m.Node, m.Time.Format("2006-01-02 15:04:05 -0700"))

@@ -1,10 +1,10 @@
-// Package alert tells the admin of new health problems and of changes of the verdict, by mail or by a
-// command.
+// Package alert tells the admin of new health problems and of changes of the verdict, by Proxmox's
+// notifications, by mail or by a command.
 //
 // It must never depend on a majority, because the loss of the majority is the most important
 // message. It must never delay guests or the agent's stop. agent/DESIGN.md describes the protocol.
 //
-// Floor 4.
+// Floor 5.
 package alert
 
 import (
@@ -28,6 +28,9 @@ const (
 	// time doubles with each further failure, up to lastRetry.
 	firstRetry = 30 * time.Second
 	lastRetry  = 10 * time.Minute
+
+	// waitingChanges is how many lists of changes may wait for a slow channel. Further ones are dropped.
+	waitingChanges = 16
 )
 
 // Node is what a Monitor needs of *replica.Node.
@@ -46,6 +49,8 @@ type Options struct {
 	Delay time.Duration
 	// Interval is the minimum time between a message and a later one that is no worse.
 	Interval time.Duration
+	// Drilling reports whether this node takes part in a drill. It must not block.
+	Drilling func() bool
 	// Disk is the data directory, which keeps the record of the last message.
 	Disk disk.FS
 	Log  *slog.Logger
@@ -54,6 +59,8 @@ type Options struct {
 // Monitor watches the verdict on one node. Its methods may be called concurrently.
 type Monitor struct {
 	Options
+	started time.Time
+	changes chan []Change // those that this node is to record
 
 	mu        sync.Mutex
 	cluster   string
@@ -70,12 +77,19 @@ type Monitor struct {
 	readyAt   time.Time // this node leaves the sending to others before this time
 	retry     time.Duration
 	failure   error // of the last delivery
+	// undelivered is the failure of an alert that no other node has sent either.
+	undelivered error
+	alertFailed bool // failure belongs to an alert that is still unsent
+	tracker     changeTracker
+	drilled     time.Time // when a node was last seen in a drill
 }
 
 // NewMonitor returns a Monitor that continues from the record on disk.
 func NewMonitor(o Options) *Monitor {
 	m := &Monitor{Options: o, peers: map[uint64]heardState{}, history: history{delay: o.Delay},
 		problems: problemHistory{delay: o.Delay, present: map[string]time.Duration{}, ended: map[string]bool{}}}
+	m.started, m.changes = time.Now(), make(chan []Change, waitingChanges)
+	m.tracker = changeTracker{delay: o.Delay, problems: map[string]*trackedProblem{}}
 	// A node that has just started knows too little of the verdict's history. It must not take the
 	// sending from another node, or a crash loop would suppress all messages.
 	m.readyAt = time.Now().Add(o.Delay)
@@ -93,6 +107,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	var delivery sync.WaitGroup
 	defer m.save()
 	defer delivery.Wait()
+	delivery.Go(func() { m.recordChanges(ctx) })
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
@@ -111,13 +126,14 @@ func (m *Monitor) Run(ctx context.Context) {
 
 // observe updates this node's view and the history of the verdict and the problems.
 func (m *Monitor) observe() {
-	st := m.Node.Known()
+	st, drilling := m.Node.Known(), m.Drilling()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
 	m.cluster, m.members = st.Cluster.Name, st.Nodes
 	m.own = newView(st, m.own.Sending)
 	m.own.Ready = !m.Passive && !now.Before(m.readyAt)
+	m.own.Started, m.own.Drill = m.started.UnixNano(), drilling
 	// Time during which the process was frozen says nothing about the verdict.
 	span, views, problems := min(now.Sub(m.observed), 2*tick), m.views(), st.Health.Problems
 	m.history.add(worst(views).Verdict, span)
@@ -125,6 +141,18 @@ func (m *Monitor) observe() {
 		problems = slices.Concat(problems, other.Problems)
 	}
 	m.problems.add(problems, span, m.last)
+	if changes := m.tracker.add(st.Health.Problems, span); len(changes) > 0 && m.isRecorder() {
+		select {
+		case m.changes <- changes:
+		default:
+		}
+	}
+	if slices.ContainsFunc(views, func(v view) bool { return v.Drill }) {
+		m.drilled = now
+	}
+	if m.alertFailed && !slices.ContainsFunc(views, func(v view) bool { return v.Ready || v.Sending }) {
+		m.undelivered = m.failure
+	}
 	m.observed = now
 }
 
@@ -156,6 +184,7 @@ func (m *Monitor) dueMessage() (Message, bool) {
 	return Message{
 		Cluster: m.cluster, Node: m.own.Name, Time: now, Verdict: seen.Verdict,
 		Previous: m.last.Verdict, Problems: seen.Problems, More: seen.More, Muted: seen.Muted, New: news[:min(len(news), maxProblems)],
+		Drill: now.Sub(m.drilled) <= m.Delay+2*tick,
 	}, due
 }
 
@@ -188,7 +217,7 @@ func (m *Monitor) deliver(ctx context.Context) {
 func (m *Monitor) finish(message Message, keys []string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.own.Sending, m.failure = false, err
+	m.own.Sending, m.failure, m.alertFailed = false, err, err != nil
 	if err != nil {
 		m.retry = min(max(2*m.retry, firstRetry), lastRetry)
 		m.own.Ready, m.readyAt = false, time.Now().Add(m.retry)
@@ -203,6 +232,7 @@ func (m *Monitor) finish(message Message, keys []string, err error) {
 // setRecord replaces the record of the last message. m.mu must be held.
 func (m *Monitor) setRecord(r record) {
 	m.last, m.unsaved = r, true
+	m.alertFailed, m.undelivered = false, nil
 	clear(m.problems.ended)
 	// r.Time may come from a clock that is ahead.
 	m.improveAt = time.Now().Add(m.Interval - max(time.Since(r.Time), 0))

@@ -347,3 +347,57 @@ func TestRecord_Witness(t *testing.T) {
 		t.Errorf("%+v", merged)
 	}
 }
+
+// Goal: health reports an alert only if no node could deliver it, and then until a delivery succeeds.
+func TestMonitor_Undelivered(t *testing.T) {
+	simulate(t, "a b c", func(c *testCluster) {
+		reporting := func() (nodes string) {
+			for _, n := range c.nodes {
+				if len(n.monitor.Problems()) > 0 {
+					nodes += n.Name
+				}
+			}
+			return nodes
+		}
+		c.set("a b", func(n *testNode) { n.sendErr = errors.New("refused") })
+		c.setFault("a", replica.Warning)
+		for range 2 * testDelay / time.Second {
+			if time.Sleep(time.Second); reporting() != "" {
+				t.Fatalf("%s reports a failure although c can send", reporting())
+			}
+		}
+		c.expect(0, "c WARNING")
+
+		c.set("c", func(n *testNode) { n.sendErr = errors.New("refused") })
+		c.setFault("a", replica.Critical)
+		c.expect(3 * testDelay)
+		c.setFault("a", replica.Warning)
+		if c.expect(time.Hour); reporting() != "abc" {
+			t.Fatalf("%q report the lost alert", reporting())
+		}
+		c.set("a b c", func(n *testNode) { n.sendErr = nil })
+		if c.node("a").monitor.Test(t.Context()); reporting() != "bc" {
+			t.Errorf("after a test on a, %q report it", reporting())
+		}
+		c.setFault("a", "")
+		if c.take(lastRetry); reporting() != "" {
+			t.Errorf("after a message, %q report it", reporting())
+		}
+	})
+}
+
+// Goal: an alert says so if any node takes part in a drill, and a later one does not.
+func TestMonitor_Drill(t *testing.T) {
+	simulate(t, "a b c", func(c *testCluster) {
+		c.set("c", func(n *testNode) { n.drilling, n.fault = true, replica.Warning })
+		if m := c.expect(2*testDelay, "a WARNING")[0]; !strings.Contains(m.subject(), "] during a drill: WARNING") {
+			t.Errorf("the subject is %q", m.subject())
+		}
+		c.set("c", func(n *testNode) { n.drilling = false })
+		c.expect(testInterval)
+		c.setFault("c", replica.Critical)
+		if m := c.expect(2*testDelay, "a CRITICAL")[0]; m.Drill {
+			t.Errorf("the subject is %q", m.subject())
+		}
+	})
+}

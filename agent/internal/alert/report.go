@@ -2,7 +2,11 @@ package alert
 
 import (
 	"context"
+	"fmt"
 	"time"
+
+	"trinas/agent/internal/problem"
+	"trinas/replica"
 )
 
 // Report says whether a node can send messages.
@@ -47,8 +51,20 @@ func (m *Monitor) Test(ctx context.Context) Report {
 	if m.failure = err; err != nil {
 		return Report{Node: seen.Name, Target: target, Error: err.Error()}
 	}
+	m.alertFailed, m.undelivered = false, nil
 	if m.retry != 0 { // the admin has fixed the cause
 		m.retry, m.readyAt = 0, time.Now()
 	}
 	return Report{Node: seen.Name, Target: target}
+}
+
+// Problems reports an alert that no node could deliver, until a message or a test succeeds. It never waits.
+func (m *Monitor) Problems() []replica.Problem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.undelivered == nil {
+		return nil
+	}
+	return []replica.Problem{problem.AlertsFail.Problem(replica.ProblemObject{Nodes: m.own.Name}, fmt.Sprintf("on %s: %v", m.own.Name, m.undelivered),
+		"node %s could not deliver an alert, and no other node has delivered it", m.own.Name)}
 }

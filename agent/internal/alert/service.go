@@ -13,7 +13,7 @@ import (
 
 // This file connects the agent to trinas-alert.service, which runs sendmail or the command outside
 // the agent's sandbox. One connection carries one request and its reply, as JSON. A request has
-// only the message. The service reads the recipients and the command from the configuration file.
+// only the text. The service reads the recipients and the command from the configuration file.
 
 const (
 	maxDeliveries   = 4 // at the same time
@@ -23,7 +23,9 @@ const (
 )
 
 type request struct {
-	Message *Message `json:"message,omitempty"` // nil: Check
+	// Without either, it is a Check.
+	Message *Message `json:"message,omitempty"`
+	Changes []Change `json:"changes,omitempty"`
 }
 
 type reply struct {
@@ -36,12 +38,18 @@ type Service string
 
 // Send implements Channel.
 func (s Service) Send(ctx context.Context, m Message) (string, error) {
-	return s.ask(ctx, request{&m}, sendTimeout)
+	return s.ask(ctx, request{Message: &m}, sendTimeout)
 }
 
 // Check implements Channel.
 func (s Service) Check(ctx context.Context) (string, error) {
 	return s.ask(ctx, request{}, checkTimeout)
+}
+
+// Record implements Channel.
+func (s Service) Record(ctx context.Context, changes []Change) error {
+	_, err := s.ask(ctx, request{Changes: changes}, proxmoxTimeout)
+	return err
 }
 
 func (s Service) ask(ctx context.Context, req request, limit time.Duration) (string, error) {
@@ -68,7 +76,7 @@ func (s Service) ask(ctx context.Context, req request, limit time.Duration) (str
 
 // Serve answers the requests of Service until ctx ends, and then closes socket. It calls open for
 // each request, so that the channel follows the configuration file.
-func Serve(ctx context.Context, socket net.Listener, open func() (Channel, error)) error {
+func Serve(ctx context.Context, socket net.Listener, open func() Channel) error {
 	defer context.AfterFunc(ctx, func() { socket.Close() })()
 	var serving sync.WaitGroup
 	defer serving.Wait()
@@ -90,7 +98,7 @@ func Serve(ctx context.Context, socket net.Listener, open func() (Channel, error
 }
 
 // answer serves one connection, and closes it.
-func answer(ctx context.Context, conn net.Conn, open func() (Channel, error)) {
+func answer(ctx context.Context, conn net.Conn, open func() Channel) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer conn.Close()
@@ -108,9 +116,10 @@ func answer(ctx context.Context, conn net.Conn, open func() (Channel, error)) {
 		cancel()
 	})
 	var r reply
-	channel, err := open()
-	switch {
-	case err != nil:
+	var err error
+	switch channel := open(); {
+	case req.Changes != nil:
+		err = channel.Record(ctx, req.Changes[:min(len(req.Changes), maxChanges)])
 	case req.Message == nil:
 		r.Target, err = channel.Check(ctx)
 	default:

@@ -10,7 +10,7 @@ import (
 
 // Whatever the agent sends, it adds no header to a mail, and no variable to a command's environment.
 func FuzzRequest(f *testing.F) {
-	odd, _ := json.Marshal(request{new(oddMessage())})
+	odd, _ := json.Marshal(request{Message: new(oddMessage())})
 	f.Add(odd)
 	f.Add([]byte(`{"message": {"cluster": "a\nBcc: b", "verdict": "\u0000LD_PRELOAD=x", "test": true, "node": "\r\n\r\n~!sh"}}`))
 	f.Add([]byte(`{"message": {"more_problems": -9, "new_problems": [{"text": "\n~!sh", "severity": "~!sh"}]}}`))

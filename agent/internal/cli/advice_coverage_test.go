@@ -1,17 +1,16 @@
 package cli
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"go/types"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"trinas/agent/internal/problem"
 )
 
 // Frequent reasons in adviceExceptions.
@@ -24,6 +23,14 @@ const (
 // tests that come closest.
 var adviceExceptions = map[string]string{
 	"address":                 "nodes need other IP addresses, and so network namespaces: TestReaddressed runs trinas node address",
+	"agent-crashes":           onlyShows,
+	"alerts-fail":             "it takes minutes of real time: TestMonitor_Undelivered ends it with a test message",
+	"metadata-near-full":      "its advice is that of trinas check: TestProblems",
+	"mount-soft":              "it needs a kernel with an NFS client",
+	"port-not-served":         needsSystemd,
+	"reads-unconfirmed":       needsSystemd,
+	"unit-disabled":           needsSystemd,
+	"versions-differ":         onlyShows,
 	"agent-down":              needsSystemd,
 	"agent-old":               needsSystemd,
 	"bad-blocks":              "of its commands, trinas points mount needs libguestfs and a real image: TestPointsMount",
@@ -60,176 +67,52 @@ var adviceExceptions = map[string]string{
 	"writes-maybe-lost":       "it needs a power cut: TestLostTail_SingleReplica takes the mute from the advice",
 }
 
-// Goal: no advice that names a command is left out of both adviceScenarios and adviceExceptions, and
-// neither lists something that is gone. Method: the sources are searched for the places that make problems.
+// withoutCommand lists the problems whose advice names no command.
+var withoutCommand = []string{
+	"clock", "clock-jump", "metadata-full", "mirror-listen", "node-full", "node-near-full", "node-restored", "pool-full",
+	"pool-near-full", "resync-stuck", "state-dir-failed", "witness-failed", "witness-slow",
+}
+
+// Goal: each kind of problem is in adviceScenarios, adviceExceptions or withoutCommand, and these list nothing that is gone.
 func TestAdvice_Coverage(t *testing.T) {
-	sources, tests := readSources(t)
-	advice, listed := sources.advice(), map[string]bool{}
+	listed := slices.Concat(slices.Collect(maps.Keys(adviceExceptions)), withoutCommand)
 	for _, s := range adviceScenarios {
-		for _, check := range s.checks {
-			listed[check] = true
-		}
+		listed = append(listed, s.checks...)
 	}
+	for _, k := range problem.Kinds() {
+		if !slices.Contains(listed, k.Name) {
+			t.Errorf("run the advice for %s in one of adviceScenarios, or explain in adviceExceptions why not", k.Name)
+		}
+		listed = slices.DeleteFunc(listed, func(name string) bool { return name == k.Name })
+	}
+	if len(listed) > 0 {
+		t.Errorf("%q are listed, but there are no such problems", listed)
+	}
+	tests := readTests(t)
 	for check, reason := range adviceExceptions {
-		listed[check] = true
 		for _, test := range regexp.MustCompile(`\bTest\w+`).FindAllString(reason, -1) {
 			if !strings.Contains(tests, "func "+test+"(") {
 				t.Errorf("the exception for %s names %s, which does not exist", check, test)
 			}
 		}
 	}
-	for check, mayNameCommand := range advice {
-		if mayNameCommand && !listed[check] {
-			t.Errorf("the advice for %s may name a command: run it in one of adviceScenarios, or explain in adviceExceptions why not", check)
-		}
-	}
-	for check := range listed {
-		if !advice[check] {
-			t.Errorf("%s is listed, but no such problem has advice with a command", check)
-		}
-	}
 }
 
-// sourceFiles are the files of agent and replica without their tests, by path.
-type sourceFiles map[string]*ast.File
-
-// readSources also returns the text of all tests.
-func readSources(t *testing.T) (sources sourceFiles, tests string) {
+// readTests returns the text of all tests.
+func readTests(t *testing.T) string {
 	var all strings.Builder
-	sources = sourceFiles{}
 	for _, root := range []string{"agent", "replica", "test"} {
 		err := filepath.WalkDir("../../../"+root, func(path string, _ fs.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(path, ".go") {
+			if err != nil || !strings.HasSuffix(path, "_test.go") {
 				return err
 			}
 			content, err := os.ReadFile(path)
-			if strings.HasSuffix(path, "_test.go") {
-				all.Write(content)
-			} else if err == nil && root != "test" {
-				sources[path], err = parser.ParseFile(token.NewFileSet(), path, content, parser.SkipObjectResolution)
-			}
+			all.Write(content)
 			return err
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	return sources, all.String()
-}
-
-// adviceCommand matches the commands that advice names.
-var adviceCommand = regexp.MustCompile(`\b(trinas|systemctl|journalctl|smartctl|zfs|chmod|chown|chgrp|apt|pvesh|qm) [a-z0-9-]`)
-
-// advice returns the check of each problem, and whether its advice may name a command. Advice that is not
-// a string literal may.
-func (sources sourceFiles) advice() map[string]bool {
-	adders, found := sources.adders(), map[string]bool{}
-	for path, file := range sources {
-		note := func(check, next ast.Expr) {
-			name, ok := sources.text(path, check)
-			if !ok {
-				name = types.ExprString(check)
-			}
-			if literal, fixed := next.(*ast.BasicLit); name != "check" { // which is the parameter of an adder
-				found[name] = found[name] || !fixed || adviceCommand.MatchString(literal.Value)
-			}
-		}
-		ast.Inspect(file, func(node ast.Node) bool {
-			switch node := node.(type) {
-			case *ast.CompositeLit:
-				fields := map[string]ast.Expr{}
-				for _, element := range node.Elts {
-					if pair, ok := element.(*ast.KeyValueExpr); ok {
-						fields[types.ExprString(pair.Key)] = pair.Value
-					}
-				}
-				if fields["Severity"] != nil && fields["Check"] != nil {
-					note(fields["Check"], fields["Next"])
-				}
-			case *ast.CallExpr:
-				name := lastName(node.Fun)
-				if !token.IsExported(name) {
-					name = filepath.Dir(path) + name
-				}
-				if at, ok := adders[name]; ok && len(node.Args) > max(at.check, at.next) {
-					note(node.Args[at.check], node.Args[at.next])
-				}
-			}
-			return true
-		})
-	}
-	return found
-}
-
-// adder has the positions of a function's parameters "check" and "next".
-type adder struct{ check, next int }
-
-// adders returns the functions that make a problem from their arguments. The name of an unexported one
-// begins with its directory.
-func (sources sourceFiles) adders() map[string]adder {
-	found := map[string]adder{}
-	for path, file := range sources {
-		note := func(name string, f *ast.FuncType) {
-			var params []string
-			for _, field := range f.Params.List {
-				for _, param := range field.Names {
-					params = append(params, param.Name)
-				}
-			}
-			if !token.IsExported(name) {
-				name = filepath.Dir(path) + name
-			}
-			if at := (adder{slices.Index(params, "check"), slices.Index(params, "next")}); min(at.check, at.next) >= 0 {
-				found[name] = at
-			}
-		}
-		ast.Inspect(file, func(node ast.Node) bool {
-			switch node := node.(type) {
-			case *ast.FuncDecl:
-				note(node.Name.Name, node.Type)
-			case *ast.AssignStmt:
-				if f, ok := node.Rhs[0].(*ast.FuncLit); ok {
-					note(lastName(node.Lhs[0]), f.Type)
-				}
-			}
-			return true
-		})
-	}
-	return found
-}
-
-// text returns the value of a string literal, or of a constant that the file at path can name.
-func (sources sourceFiles) text(path string, e ast.Expr) (value string, ok bool) {
-	if literal, ok := e.(*ast.BasicLit); ok {
-		return strings.Trim(literal.Value, "\"`"), true
-	}
-	name := lastName(e)
-	if name == "" {
-		return "", false
-	}
-	for other, file := range sources {
-		if other != path && !token.IsExported(name) {
-			continue
-		}
-		ast.Inspect(file, func(node ast.Node) bool {
-			if spec, is := node.(*ast.ValueSpec); is && len(spec.Values) == 1 && spec.Names[0].Name == name {
-				if literal, is := spec.Values[0].(*ast.BasicLit); is {
-					value, ok = sources.text(other, literal)
-				}
-			}
-			return !ok
-		})
-	}
-	return value, ok
-}
-
-// lastName returns "b" for the expressions b and a.b, and otherwise "".
-func lastName(e ast.Expr) string {
-	switch e := e.(type) {
-	case *ast.Ident:
-		return e.Name
-	case *ast.SelectorExpr:
-		return e.Sel.Name
-	}
-	return ""
+	return all.String()
 }

@@ -18,9 +18,9 @@ func (c *cli) alertCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "alert",
 		Short: "Test the messages about changes of the cluster's health",
-		Long: `When the verdict of "trinas health" changes, one node sends a mail to root with the problems and the
-next steps. Proxmox passes root's mail to its notification targets. The table [alert] in trinas.toml
-sets other recipients, or a command that is run instead.
+		Long: `When the verdict of "trinas health" changes, one node sends the problems and the next steps to
+Proxmox's notifications. Without Proxmox, or if that fails, root gets a mail. The table [alert]
+in trinas.toml sets other recipients, or a command that is run instead.
 
 By default a verdict must last for 30 seconds. A worse verdict is then sent immediately, and a
 better one at the earliest 5 minutes after the last message. If the sender is down or its delivery
@@ -41,8 +41,9 @@ func (c *cli) alertTestCommand() *cobra.Command {
 		Long: `Has this node's agent send a test message the same way as a real alert. Any node may become the
 sender, so test all of them with --all.
 
-"sent" means that the local mail server has accepted the message, or that alert.command has
-succeeded. Check that it arrives. The exit status is 1 if a node could not send.`,
+Each line says which way the message took. "sent" means that Proxmox or the local mail server has
+accepted it, or that alert.command has succeeded. Check that it arrives. To Proxmox, a test has the
+severity warning. The exit status is 1 if a node could not send.`,
 		Example: `  trinas alert test
   trinas alert test --all`,
 		Args: cobra.NoArgs,
@@ -120,15 +121,14 @@ func (c *cli) alertServeCommand() *cobra.Command {
 			if socket == nil {
 				return errors.New("no socket named alert from systemd: trinas-alert.socket starts this command automatically")
 			}
-			return alert.Serve(cmd.Context(), socket, func() (alert.Channel, error) {
-				cfg, err := config.LoadFile(config.Path, true)
-				if err == nil {
-					err = cfg.Alert.Validate()
-				}
-				return alert.Local{Config: cfg.Alert, Sendmail: alert.Sendmail}, err
-			})
+			return alert.Serve(cmd.Context(), socket, func() alert.Channel { return hostChannel(config.LoadAlert(config.Path)) })
 		},
 	}
+}
+
+// hostChannel delivers with this host's programs.
+func hostChannel(cfg config.Alert) alert.Local {
+	return alert.Local{Config: cfg, Sendmail: alert.Sendmail, Proxmox: "/"}
 }
 
 // alertFinding is the line of trinas check about alerts. It asks the agent, which tries its real
@@ -143,7 +143,7 @@ func (c *cli) alertFinding(ctx context.Context, cfg config.Alert) check.Finding 
 		r, err = askNode(ctx, client, st, st.Node, alert.CheckTopic, struct{}{})
 	}
 	if err != nil && ctx.Err() == nil {
-		r.Target, err = alert.Local{Config: cfg, Sendmail: alert.Sendmail}.Check(ctx)
+		r.Target, err = hostChannel(cfg).Check(ctx)
 	}
 	if err != nil {
 		r.Error = err.Error()

@@ -31,7 +31,8 @@ func (c *cli) checkCommand() *cobra.Command {
 		Long: `Checks the agent and its unit, versions, ports, file systems, ZFS properties, the disk, memory,
 clocks, the network to the other nodes in both directions, packet sizes, certificates, mount options
 and whether alerts can be sent. It prints one line for each, with the fix. It checks the file
-system and the disk of each named pool too.
+system and the disk of each named pool too. On Proxmox it lists the storages that offer qcow2, and
+the disks that are qcow2 or lack discard.
 
 As root it also tests the agent's next start, with the user and in the sandbox of trinas.service:
 the configuration, the access to the data directory, and the formats of the stored data. Run it

@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/preflight"
+	"trinas/agent/internal/problem"
 	"trinas/agent/internal/term"
 	"trinas/replica"
 )
@@ -37,7 +38,8 @@ a node would not restart properly, or there is no redundancy. High load is not a
 
 The exit status is 0 for OK, 1 for WARNING and 2 for CRITICAL, and the first line is a summary. So
 the command works as a plugin for Nagios, Icinga or Checkmk. In JSON each problem has a stable name
-in the field "check". "trinas health mute" silences a problem by that name.`,
+in the field "check". trinas-problems(7) lists the names. "trinas health mute" silences a problem by
+its name.`,
 		Example: `  trinas health
   trinas health --json | jq -r '.problems[].check'`,
 		Args: cobra.NoArgs,
@@ -59,20 +61,20 @@ in the field "check". "trinas health mute" silences a problem by that name.`,
 
 // healthOf is the cluster's health as an agent gives it, or the reason why it gives none.
 func healthOf(st control.Status, err error) replica.ClusterHealth {
-	one := func(v replica.Verdict, check, text, next string) replica.ClusterHealth {
-		return replica.ClusterHealth{Verdict: v, Problems: []replica.Problem{{Severity: v, Check: check, Text: text, Next: next}}}
+	one := func(kind problem.Kind, text, next string) replica.ClusterHealth {
+		return replica.ClusterHealth{Verdict: kind.Severity, Problems: []replica.Problem{kind.Problem(replica.ProblemObject{}, next, "%s", text)}}
 	}
 	switch {
 	case err != nil:
-		return one(replica.Critical, "agent-down", err.Error(), "systemctl status trinas; trinas check")
+		return one(problem.AgentDown, err.Error(), "systemctl status trinas; trinas check")
 	case st.Agent.Removed != "":
-		return one(replica.Critical, "node-removed", st.Agent.Removed, st.Agent.Next)
+		return one(problem.NodeRemoved, st.Agent.Removed, st.Agent.Next)
 	case st.Status == nil && st.Agent.State == control.Waiting:
-		return one(replica.Warning, "no-cluster", "this node belongs to no cluster yet", "trinas init or trinas join; after a reinstallation with the data disk intact, trinas node resume")
+		return one(problem.NoCluster, "this node belongs to no cluster yet", "trinas init or trinas join; after a reinstallation with the data disk intact, trinas node resume")
 	case st.Status == nil:
-		return one(replica.Critical, "agent-down", "the agent does not serve: "+st.Agent.State, "trinas check")
+		return one(problem.AgentDown, "the agent does not serve: "+st.Agent.State, "trinas check")
 	case st.Health.Verdict == "":
-		return one(replica.Warning, "agent-old", "the running agent is older than this command and gives no verdict", "systemctl restart trinas")
+		return one(problem.AgentOld, "the running agent is older than this command and gives no verdict", "systemctl restart trinas")
 	}
 	return st.Health
 }

@@ -113,7 +113,7 @@ func TestMirror(t *testing.T) {
 	far.says("df", "mirror copies")
 	far.says("restore office/100", "error: a mirror's guest is either tested or taken over")
 	far.says("restore office/100 --as 9100", `Left out "args: -S"`)
-	far.holds("nodes/n1/qemu-server/9100.conf", "name: shop\nnet0: bridge=vmbr0,link_down=1\nscsi0: dr:9100/vm-9100-disk-0.raw\n")
+	far.holds("nodes/n1/qemu-server/9100.conf", "name: copy-of-shop\nnet0: bridge=vmbr0,link_down=1\nscsi0: dr:9100/vm-9100-disk-0.raw\n")
 	far.says("mirror verify office", "Guest 100: its copy equals the source.")
 	far.says("mirror set office --pause", "paused")
 	far.comesToSay("health", "mirror office is paused")

@@ -86,7 +86,7 @@ func TestRestore(t *testing.T) {
 	trinas("shop", "points")
 	trinas("scheduled", "points", "100")
 	trinas("Guest 9100 is restored", "restore", "100", "--as", "9100")
-	holds(filepath.Join(proxmox, "nodes/n1/qemu-server/9100.conf"), "name: shop\nnet0: bridge=vmbr0,link_down=1\nscsi0: vm:9100/vm-9100-disk-0.raw\n")
+	holds(filepath.Join(proxmox, "nodes/n1/qemu-server/9100.conf"), "name: copy-of-shop\nnet0: bridge=vmbr0,link_down=1\nscsi0: vm:9100/vm-9100-disk-0.raw\n")
 	trinas("error: guest 100 exists, and would go back", "restore", "100", "--at", "0s")
 	file("nodes/n1/qemu-server/100.conf", conf+"lock: backup\n")
 	trinas("error: restore guest 100: guest 100 is locked", "restore", "100", "--yes")

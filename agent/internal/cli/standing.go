@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/problem"
 	"trinas/replica"
 )
 
@@ -83,7 +84,7 @@ func lacksMajority(st replica.Status) bool {
 		served := slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.Primary != "" })
 		return st.Cluster.Primary == "" && len(st.Volumes) > 0 && !served
 	}
-	return slices.ContainsFunc(st.Health.Problems, func(p replica.Problem) bool { return p.Check == "no-majority" })
+	return slices.ContainsFunc(st.Health.Problems, problem.NoMajority.Matches)
 }
 
 // cutLinkLines names the nodes that are running although this one does not reach them. They are not lost, so no forced recovery is offered.

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/guestformat"
 	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/cluster"
@@ -84,7 +85,7 @@ func createdText(v replica.VolumeStatus, replicas int) string {
 	if dataNodes := v.DataNodes(); len(dataNodes) < len(v.Replicas) {
 		text += fmt.Sprintf("%s keep it, and the witness votes. While one of them is away, new writes are on one disk only.\n", strings.Join(dataNodes, " and "))
 	}
-	return text
+	return text + "To use it in Proxmox: " + guestformat.AddStorage(v.Name) + "\n"
 }
 
 func (c *cli) volumeList() *cobra.Command {

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -20,7 +21,8 @@ func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
 			order = append(order, n.Name)
 		}
 		node.SetSplitOrder(order)
-		if err := node.AdvertiseFallbacks(d.config.FallbackAddresses(node.Address(), corosync.Node(node.Name()).Addresses)); err != nil {
+		own := corosync.Node(cmp.Or(corosync.Node(pve.HostName()).Name, node.Name()))
+		if err := node.AdvertiseFallbacks(d.config.FallbackAddresses(node.Address(), own.Addresses)); err != nil {
 			d.log.Debug("fallback addresses are not advertised", "err", err) // Validate has checked them
 		}
 	}

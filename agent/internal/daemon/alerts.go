@@ -22,7 +22,7 @@ func (d *daemon) watchHealth(ctx context.Context, node *replica.Node) error {
 	o := alert.Options{
 		Node: node, Channel: alert.Local{Config: c}, Passive: c.Command == "",
 		Delay: time.Duration(c.Delay), Interval: time.Duration(c.Interval),
-		Disk: files, Log: d.log.With("node", node.Name()),
+		Drilling: d.isDrilling, Disk: files, Log: d.log.With("node", node.Name()),
 	}
 	if socket := os.Getenv(alertVariable); socket != "" {
 		o.Channel, o.Passive = alert.Service(socket), c.Command == "" && c.Mail == ""
@@ -50,4 +50,11 @@ func (d *daemon) alertMonitor() (*alert.Monitor, error) {
 		return monitor, nil
 	}
 	return nil, errors.New("the agent is starting: try again in a few seconds")
+}
+
+func (d *daemon) alertProblems() []replica.Problem {
+	if monitor := d.alerts.Load(); monitor != nil {
+		return monitor.Problems()
+	}
+	return nil
 }

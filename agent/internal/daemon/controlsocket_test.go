@@ -21,7 +21,7 @@ func TestControlSocket_BetweenRuns(t *testing.T) {
 	t.Parallel()
 	a := agenttest.StartCluster(t, 1, runWithStateDir)[0]
 	_, err := a.CreateVolume(t.Context(), "vm", 1)
-	check(t, err, a.Stop())
+	must(t, err, a.Stop())
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -54,7 +54,7 @@ func TestControlSocket_BetweenRuns(t *testing.T) {
 		t.Errorf("the request between two runs: %+v, %v", service, err)
 	}
 
-	check(t, stop())
+	must(t, stop())
 	if _, err := os.Stat(a.Config.Control.Socket); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the socket after the stop: %v", err)
 	}

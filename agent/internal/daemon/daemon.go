@@ -79,6 +79,7 @@ type daemon struct {
 	haRules     ha.Watcher
 	hungGuests  ha.HungGuests
 	nextStart   preflight.Watcher
+	risks       atomic.Pointer[[]replica.Problem]
 	stopBesides context.CancelFunc
 	// entering is held by Init and Join, so that only one of them makes the identity.
 	entering sync.Mutex
@@ -100,6 +101,7 @@ type daemon struct {
 	load         *monitor.Monitor      // once there is a node
 	drilled      *drill.Host           // drills, while they may be asked
 	page         *web.Server           // while it serves
+	unserved     map[string]error      // why metrics.listen or web.listen is not served
 }
 
 // The control server finds these by type assertion, so a changed method would disable requests silently.
@@ -134,7 +136,7 @@ func (p *process) newRun(dataDir string, diskFailure error) *daemon {
 		process: p, config: o.Config, version: o.Version, pprof: o.Pprof,
 		diskFailure: diskFailure, ending: make(chan error, 1), successor: make(chan *daemon),
 		configFile: o.ConfigFile, defaultDir: config.Default().DataDir,
-		member: make(chan *services, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
+		unserved: map[string]error{}, member: make(chan *services, 1), state: "starting", lease: cmp.Or(o.DrillLease, drill.LeaseTime),
 	}
 	d.files = d.filesIn(o.Config.DataDir)
 	d.reporter = d.newReporter()
@@ -151,6 +153,9 @@ func (d *daemon) filesIn(dir string) disk.FS {
 // only after a stop that was asked for, and a *nextRun if the process is to continue.
 func (d *daemon) Run(ctx context.Context) (err error) {
 	defer func() {
+		if ctx.Err() != nil {
+			d.crashes.stopping()
+		}
 		if errors.As(err, new(*nextRun)) {
 			d.makeWay()
 		} else {
@@ -220,6 +225,8 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	}
 	d.servePage(node)
+	d.crashes.started(d.isDrilling())
+	d.background.Go(func() { d.watchRisks(beside, node) })
 	d.setState(control.Running)
 	d.startPulse()
 	d.background.Go(func() { d.readyWhenServing(beside, node) })

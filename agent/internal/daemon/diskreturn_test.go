@@ -19,7 +19,7 @@ import (
 	"trinas/replica"
 )
 
-func check(t *testing.T, errs ...error) {
+func must(t *testing.T, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func isDisklessBecause(words string) func(control.Status) bool {
 func startWithoutDisk(t *testing.T, a agenttest.Agent, run agenttest.RunFunc) (client *control.Client, away string) {
 	away = a.Config.DataDir + ".away"
 	t.Cleanup(func() { os.RemoveAll(away) })
-	check(t, a.Stop(), os.Rename(a.Config.DataDir, away))
+	must(t, a.Stop(), os.Rename(a.Config.DataDir, away))
 	client, _ = agenttest.Start(t, a.Config, run)
 	agenttest.WaitFor(t, client, "a diskless node", isDiskless)
 	return client, away
@@ -49,14 +49,14 @@ func startWithoutDisk(t *testing.T, a agenttest.Agent, run agenttest.RunFunc) (c
 // the path that the file has by then, and wakes those who wait.
 func hangOn(t *testing.T, path string) (release func(path string)) {
 	saved, missing := os.ReadFile(path)
-	check(t, os.RemoveAll(path), syscall.Mkfifo(path, 0o600))
+	must(t, os.RemoveAll(path), syscall.Mkfifo(path, 0o600))
 	return func(path string) {
 		writer, err := os.OpenFile(path, os.O_RDWR, 0)
-		check(t, err, os.Remove(path))
+		must(t, err, os.Remove(path))
 		if missing == nil {
-			check(t, os.WriteFile(path, saved, 0o600))
+			must(t, os.WriteFile(path, saved, 0o600))
 		}
-		check(t, writer.Close())
+		must(t, writer.Close())
 	}
 }
 
@@ -73,7 +73,7 @@ func TestDiskReturn_Hangs(t *testing.T) {
 			agents := agenttest.StartCluster(t, 3, runWithStateDir)
 			third := agents[2]
 			_, err := agents[0].CreateVolume(t.Context(), "vm", 3)
-			check(t, err)
+			must(t, err)
 			agenttest.WaitFor(t, third.Client, "health", isHealthy)
 			third.Mount(t, "vm")
 			client, away := startWithoutDisk(t, third, runWithStateDir)
@@ -83,7 +83,7 @@ func TestDiskReturn_Hangs(t *testing.T) {
 				name = strings.TrimPrefix(found[0], away)
 			}
 			release := hangOn(t, filepath.Join(away, name))
-			check(t, os.Rename(away, third.Config.DataDir))
+			must(t, os.Rename(away, third.Config.DataDir))
 			agenttest.WaitFor(t, client, "the hang to be reported", isDisklessBecause(cause))
 			agenttest.WriteFile(t, third.Config.NFS.Listen[0], "written while the disk hangs")
 			release(filepath.Join(third.Config.DataDir, name))
@@ -97,24 +97,24 @@ func TestDiskReturn_ReplacedWhileItHangs(t *testing.T) {
 	agents := agenttest.StartCluster(t, 3, runWithStateDir)
 	third, dir := agents[2], agents[2].Config.DataDir
 	_, err := agents[0].CreateVolume(t.Context(), "vm", 3)
-	check(t, err)
+	must(t, err)
 	agenttest.WaitFor(t, third.Client, "health", isHealthy)
 	third.Mount(t, "vm")
 	client, away := startWithoutDisk(t, third, runWithStateDir)
 	checkpoints, err := filepath.Glob(filepath.Join(away, "volumes/*/checkpoint"))
-	check(t, err)
+	must(t, err)
 	release := hangOn(t, checkpoints[0])
-	check(t, os.Rename(away, dir))
+	must(t, os.Rename(away, dir))
 	agenttest.WaitFor(t, client, "the hang to be reported", isDisklessBecause("is still being opened"))
 
-	check(t, os.Rename(dir, away), os.Mkdir(dir, 0o700))
+	must(t, os.Rename(dir, away), os.Mkdir(dir, 0o700))
 	agenttest.WaitFor(t, client, "the new disk to be noticed", isDisklessBecause("unmounted or replaced"))
 	release(checkpoints[0])
 	if _, err := client.RebuildNodeAcceptingLoss(t.Context(), []string{"vm", "other"}); err == nil || !strings.Contains(err.Error(), `volume "other"`) {
 		t.Errorf("accepting the loss of an unknown volume: %v", err)
 	}
 	_, err = client.RebuildNode(t.Context())
-	check(t, err)
+	must(t, err)
 	agenttest.WaitFor(t, client, "health", isHealthy)
 }
 

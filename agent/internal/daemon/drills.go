@@ -36,6 +36,13 @@ func (d *daemon) takePartInDrills(node *replica.Node) (err error) {
 	return err
 }
 
+// isDrilling reports whether this node takes part in a drill.
+func (d *daemon) isDrilling() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.drilled != nil && d.drilled.InDrill()
+}
+
 func (d *daemon) setDrilled(host *drill.Host) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

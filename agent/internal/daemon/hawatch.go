@@ -47,7 +47,7 @@ func awaitProxmox(ctx context.Context, dir pve.Dir, name string) string {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	for {
-		if found := ha.NodeName(dir, name); found != "" {
+		if found := ha.LocalNode(dir, name); found != "" {
 			return found
 		}
 		select {

@@ -8,6 +8,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"trinas/agent/pve"
 )
 
 // hostNames are the full names by which browsers may ask this node over HTTP where nobody has to log in. A web page anywhere can have its own name lead
@@ -56,4 +58,12 @@ func (n hostNames) only(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// renamedHost returns the host's name if it differs from its node's, or "".
+func renamedHost(node string) string {
+	if host := pve.HostName(); !strings.EqualFold(host, node) {
+		return host
+	}
+	return ""
 }

@@ -17,10 +17,11 @@ func (d *daemon) startMonitor(s *services) error {
 	if d.diskFailure != nil {
 		dataDir = "" // a look at it may hang
 	}
-	c := monitor.Config{Node: s.node, Name: s.node.Name(), DataDir: dataDir, Proxmox: d.proxmox(),
+	c := monitor.Config{Node: s.node, Name: s.node.Name(), Host: renamedHost(s.node.Name()), DataDir: dataDir, Proxmox: d.proxmox(),
 		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,
 		Problems: func() []replica.Problem {
-			return slices.Concat(s.protection.Problems(), s.mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems(), d.nextStart.Problems())
+			return slices.Concat(s.protection.Problems(), s.mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems(), d.nextStart.Problems(),
+				d.alertProblems(), d.crashes.problems(s.node.Name()), d.portProblems(s.node.Name()), d.riskProblems())
 		}}
 	m, err := unlessDiskHangs(d, func() *monitor.Monitor { return monitor.Start(c) }, func(m *monitor.Monitor) { m.Stop(context.Background()) })
 	d.mu.Lock()

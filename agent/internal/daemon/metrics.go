@@ -28,6 +28,7 @@ func (d *daemon) serveMetrics() {
 }
 
 func (d *daemon) metricsEnded(err error) {
+	d.noteUnserved("metrics.listen", err)
 	d.log.Warn("metrics are not served", "event", "metrics-ended", "address", d.config.Metrics.Listen, "cause", err)
 }
 

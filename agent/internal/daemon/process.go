@@ -7,10 +7,12 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"trinas/agent/config"
 	"trinas/agent/datadir"
 	"trinas/agent/journal"
 	"trinas/agent/notify"
@@ -32,13 +34,19 @@ type process struct {
 	controlSocket controlSocket
 	eventsLoaded  bool
 	dataDisk      replica.DataDisk
+	crashes       crashLog
 }
 
 func newProcess(o Options) *process {
 	ring := journal.NewRing(o.Config.Node.Name)
 	log := slog.New(ring.Over(o.Log.Handler()))
-	return &process{options: o, ring: ring, log: log, systemd: notify.New(log), started: time.Now(),
+	p := &process{options: o, ring: ring, log: log, systemd: notify.New(log), started: time.Now(),
 		inherited: sync.OnceValues(func() ([]net.Listener, error) { return notify.Listeners("nfs") })}
+	// The runtime directory belongs to the agent of the unit, or else to the one with the default control socket.
+	if _, inUnit := dataHelper(); inUnit || o.Config.Control.Socket == config.Socket {
+		p.crashes.dir = filepath.Dir(config.Socket)
+	}
+	return p
 }
 
 // nextRun is the error with which a run asks for another one.

@@ -106,7 +106,7 @@ func (i *inviter) keep(ctx context.Context, c cluster, now time.Time) error {
 }
 
 func isMember(st replica.Status, name string) bool {
-	return slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && strings.EqualFold(n.Name, name) })
+	return slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return !n.Joining && n.IsOn(name) })
 }
 
 // withdraw removes this cluster's invitation for a node that needs none.

@@ -26,6 +26,7 @@ func (d *daemon) servePage(node *replica.Node) {
 		return
 	}
 	if err := d.openPage(node); err != nil {
+		d.noteUnserved("web.listen", err)
 		d.log.Warn("the web page cannot be served", "event", "web-failed", "cause", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/problem"
 	"trinas/agent/internal/store"
 	"trinas/replica"
 	"trinas/replica/text"
@@ -129,7 +130,7 @@ func (p *puller) limitProblems() []replica.Problem {
 		next = fmt.Sprintf("the source has removed %d of them: see trinas mirror status, and delete their copies with trinas mirror remove %s --guest NUMBER", removed, name)
 	}
 	l := problems{object: replica.ProblemObject{Mirror: name}}
-	l.add("mirror-near-limit", fmt.Sprintf("mirror %s has %d of at most %d guests, and %d of at most %d disks in its copies: at either maximum, guests get no copies",
+	l.add(problem.MirrorNearLimit, fmt.Sprintf("mirror %s has %d of at most %d guests, and %d of at most %d disks in its copies: at either maximum, guests get no copies",
 		name, guests, s.maxGuests, disks, s.maxDisks), next)
 	return l.found
 }

@@ -3,10 +3,10 @@ package mirror
 import (
 	"cmp"
 	"fmt"
-	"strings"
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/problem"
 	"trinas/agent/internal/protect"
 	"trinas/replica"
 )
@@ -33,7 +33,7 @@ func (s *Service) Problems() []replica.Problem {
 	defer s.mu.Unlock()
 	l := problems{object: replica.ProblemObject{Nodes: s.Node.Name()}}
 	if s.listenError != nil {
-		l.add("mirror-listen", fmt.Sprintf("%s cannot listen for mirrors: %v", s.Node.Name(), s.listenError), "free that port, or change mirror.listen in trinas.toml")
+		l.add(problem.MirrorListen, fmt.Sprintf("%s cannot listen for mirrors: %v", s.Node.Name(), s.listenError), "free that port, or change mirror.listen in trinas.toml")
 	}
 	return append(all, l.found...)
 }
@@ -44,44 +44,43 @@ type problems struct {
 	found  []replica.Problem
 }
 
-func (l *problems) add(check, text, next string) {
-	l.found = append(l.found, replica.Problem{Severity: replica.Warning, Check: check, Object: l.object, Text: text, Next: next})
+func (l *problems) add(kind problem.Kind, text, next string) {
+	l.found = append(l.found, kind.Problem(l.object, next, "%s", text))
 }
 
 // addGuests adds a problem unless it has no guests.
-func (l *problems) addGuests(check, text string, ids []string, next string) {
+func (l *problems) addGuests(kind problem.Kind, text string, ids []string, next string) {
 	if len(ids) > 0 {
-		l.add(check, text+": "+protect.NameGuests(ids), next)
-		l.found[len(l.found)-1].Guests = strings.Join(ids, " ")
+		l.found = append(l.found, problem.OfGuests(ids, kind.Problem(l.object, next, "%s: %s", text, protect.NameGuests(ids))))
 	}
 }
 
 func (l *problems) addMirror(m control.Mirror) {
 	ids, cause := inState(m.Guests, control.GuestOverdue)
-	l.addGuests("copy-overdue", fmt.Sprintf("mirror %s: the copies of guests are overdue", m.Name), ids,
+	l.addGuests(problem.CopyOverdue, fmt.Sprintf("mirror %s: the copies of guests are overdue", m.Name), ids,
 		cmp.Or(m.Error, cause, "see trinas mirror status: the link or the rate may be too slow for their changes"))
 	ids, cause = inState(m.Guests, control.GuestUnprotected)
-	l.addGuests("guest-not-mirrored", fmt.Sprintf("mirror %s: guests get no copies", m.Name), ids,
+	l.addGuests(problem.GuestNotMirrored, fmt.Sprintf("mirror %s: guests get no copies", m.Name), ids,
 		fmt.Sprintf("at the source, %s; or give it up with trinas mirror remove %s --guest NUMBER", cause, m.Name))
 	ids, _ = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Differs, "" })
-	l.addGuests("copy-differs", fmt.Sprintf("mirror %s: the copies of guests differ from their source", m.Name), ids,
+	l.addGuests(problem.CopyDiffers, fmt.Sprintf("mirror %s: the copies of guests differ from their source", m.Name), ids,
 		"the next copy corrects that; run trinas verify VOLUME at both sites")
 	ids, cause = withBadBlocks(m.Guests)
-	l.addGuests("copy-bad-blocks", fmt.Sprintf("mirror %s: the newest copies of guests lack blocks that the source cannot read", m.Name), ids,
+	l.addGuests(problem.CopyBadBlocks, fmt.Sprintf("mirror %s: the newest copies of guests lack blocks that the source cannot read", m.Name), ids,
 		cause+"; see trinas health at the source: once the blocks are restored or overwritten there, the next copy has them")
 	ids, cause = guestsWith(m.Guests, func(g control.MirroredGuest) (bool, string) { return g.Unstartable != "", g.Unstartable })
-	l.addGuests("copy-unstartable", fmt.Sprintf("mirror %s: guests would not start at this site", m.Name), ids, cause)
+	l.addGuests(problem.CopyUnstartable, fmt.Sprintf("mirror %s: guests would not start at this site", m.Name), ids, cause)
 	ids, cause = withTestResult(m.Guests, control.TestFailed)
-	l.addGuests("test-failed", fmt.Sprintf("mirror %s: guests have failed their restore tests", m.Name), ids,
+	l.addGuests(problem.TestFailed, fmt.Sprintf("mirror %s: guests have failed their restore tests", m.Name), ids,
 		fmt.Sprintf("%s; repair that, and repeat trinas points test %s/NUMBER", cause, m.Name))
 	ids, cause = withTestResult(m.Guests, control.TestUntested)
-	l.addGuests("guest-untested", fmt.Sprintf("mirror %s: the restores of guests could not be tested", m.Name), ids,
+	l.addGuests(problem.GuestUntested, fmt.Sprintf("mirror %s: the restores of guests could not be tested", m.Name), ids,
 		fmt.Sprintf("%s; then repeat trinas points test %s/NUMBER", cause, m.Name))
 	if m.Paused {
-		l.add("mirror-paused", fmt.Sprintf("mirror %s is paused", m.Name), fmt.Sprintf("trinas mirror set %s --resume", m.Name))
+		l.add(problem.MirrorPaused, fmt.Sprintf("mirror %s is paused", m.Name), fmt.Sprintf("trinas mirror set %s --resume", m.Name))
 	}
 	if m.ClockAheadSec != 0 {
-		l.add("clock", fmt.Sprintf("the clock of the source of mirror %s differs from this site's: it is %s", m.Name, replica.ClockText(time.Duration(m.ClockAheadSec)*time.Second)),
+		l.add(problem.ClockOff, fmt.Sprintf("the clock of the source of mirror %s differs from this site's: it is %s", m.Name, replica.ClockText(time.Duration(m.ClockAheadSec)*time.Second)),
 			"set up time synchronization at both sites")
 	}
 }
@@ -97,15 +96,15 @@ func (l *problems) addOffer(o control.Offer, now time.Time) {
 	if now.Sub(o.LastContact).Abs() > overdueGrace {
 		cause = fmt.Sprintf("%s is silent: check it and the link, or run trinas mirror revoke %s", o.Name, o.ID)
 	}
-	l.addGuests("copy-overdue", fmt.Sprintf("volume %s: the copies of guests at %s are overdue", o.Volume, o.Name), ids, cmp.Or(cause, "see trinas mirror status there"))
+	l.addGuests(problem.CopyOverdue, fmt.Sprintf("volume %s: the copies of guests at %s are overdue", o.Volume, o.Name), ids, cmp.Or(cause, "see trinas mirror status there"))
 	ids, cause = inState(o.Guests, control.GuestUnprotected)
-	l.addGuests("guest-not-mirrored", fmt.Sprintf("volume %s: guests get no copies at %s", o.Volume, o.Name), ids,
+	l.addGuests(problem.GuestNotMirrored, fmt.Sprintf("volume %s: guests get no copies at %s", o.Volume, o.Name), ids,
 		cause+"; or give it up there with trinas mirror remove MIRROR --guest NUMBER")
 	ids, cause = withBadBlocks(o.Guests)
-	l.addGuests("copy-bad-blocks", fmt.Sprintf("volume %s: the copies of guests at %s lack blocks that are bad here", o.Volume, o.Name), ids,
+	l.addGuests(problem.CopyBadBlocks, fmt.Sprintf("volume %s: the copies of guests at %s lack blocks that are bad here", o.Volume, o.Name), ids,
 		cause+"; trinas mirror status there lists them: once they are restored or overwritten here, the next copy has them")
 	if ids, _ = inState(o.Guests, control.GuestPaused); len(ids) > 0 {
-		l.add("mirror-paused", fmt.Sprintf("volume %s: its mirror at %s is paused", o.Volume, o.Name), "see trinas mirror status there")
+		l.add(problem.MirrorPaused, fmt.Sprintf("volume %s: its mirror at %s is paused", o.Volume, o.Name), "see trinas mirror status there")
 	}
 }
 

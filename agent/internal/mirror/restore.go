@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/agent/internal/guestformat"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
 	"trinas/agent/pve"
@@ -195,7 +196,7 @@ func (s *Service) layoutOf(volumeName string, needed bool) (pve.Layout, error) {
 		return layouts[at], nil
 	}
 	if err == nil && needed {
-		err = fmt.Errorf("volume %s is no storage of Proxmox: run pvesm add trinas %[1]s --content images,rootdir", volumeName)
+		err = fmt.Errorf("volume %s is no storage of Proxmox: run %s", volumeName, guestformat.AddStorage(volumeName))
 	}
 	return pve.Layout{}, err
 }

@@ -51,7 +51,7 @@ func TestMirror_Proxmox(t *testing.T) {
 		}
 		for as, want := range map[string]string{
 			"":     "name: web\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr1\nonboot: 1\nscsi0: far:100/vm-100-disk-0.raw,size=8M\n",
-			"9100": "name: web\nnet0: virtio=new,bridge=vmbr1,link_down=1\nscsi0: far:9100/vm-9100-disk-0.raw,size=8M\n",
+			"9100": "name: copy-of-web\nnet0: virtio=new,bridge=vmbr1,link_down=1\nscsi0: far:9100/vm-9100-disk-0.raw,size=8M\n",
 		} {
 			done := far.mustRestore(control.RestoreRequest{Guest: "100", As: as, Bridges: map[string]string{"vmbr0": "vmbr1"}})
 			got := regexp.MustCompile(`=02(:[0-9A-F]{2}){5}`).ReplaceAllString(string(done.Config.Text), "=new")

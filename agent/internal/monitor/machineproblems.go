@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/agent/internal/filesystem"
+	"trinas/agent/internal/problem"
 	"trinas/agent/load"
 	"trinas/replica"
 )
@@ -47,20 +48,18 @@ func (m *machineProblems) find(r *load.Report) (problems []replica.Problem) {
 		}
 		object := replica.ProblemObject{Nodes: m.node, Pool: p.Name}
 		if dataset := m.unsynced(p.Path, last[p.Path]); dataset != "" {
-			problems = append(problems, replica.Problem{Severity: replica.Critical, Check: "sync-disabled", Object: object,
-				Text: fmt.Sprintf("the ZFS dataset %s on %s has sync=disabled, so a power failure loses acknowledged writes", dataset, m.node),
-				Next: fmt.Sprintf("on %s: zfs set sync=standard %s", m.node, dataset)})
+			problems = append(problems, problem.SyncDisabled.Problem(object, fmt.Sprintf("on %s: zfs set sync=standard %s", m.node, dataset),
+				"the ZFS dataset %s on %s has sync=disabled, so a power failure loses acknowledged writes", dataset, m.node))
 		}
 		if p.Capacity.Percent() < nearFullPercent || p.Full { // the node reports a full pool
 			continue
 		}
-		check, what := "node-near-full", "the data directory"
+		kind, what := problem.NodeNearFull, "the data directory"
 		if p.Name != "" {
-			check, what = "pool-near-full", "pool "+p.Name
+			kind, what = problem.PoolNearFull, "pool "+p.Name
 		}
-		problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Object: object,
-			Text: fmt.Sprintf("the file system of %s on %s is %.0f %% full", what, m.node, p.Capacity.Percent()),
-			Next: "delete images or snapshots, discard unused blocks, or enlarge the file system"})
+		problems = append(problems, kind.Problem(object, "delete images or snapshots, discard unused blocks, or enlarge the file system",
+			"the file system of %s on %s is %.0f %% full", what, m.node, p.Capacity.Percent()))
 	}
 	return problems
 }

@@ -38,6 +38,7 @@ type Node interface {
 type Config struct {
 	Node     Node
 	Name     string  // of this node
+	Host     string  // replica.Machine.Host
 	DataDir  string  // "": the node runs without one
 	Proxmox  pve.Dir // "": there is none
 	Interval time.Duration
@@ -145,7 +146,7 @@ func (k *Monitor) measure() {
 		k.Log.Warn("cannot measure this machine's load", "event", "load-unknown", "err", err)
 		return
 	}
-	m := replica.Machine{Health: replica.Healthy, Reason: judged.Trouble, Busy: judged.Busy, Load: raw,
+	m := replica.Machine{Health: replica.Healthy, Reason: judged.Trouble, Busy: judged.Busy, Load: raw, Host: k.Host,
 		Problems: slices.Concat(k.problems.find(&r), k.Problems())}
 	if judged.Trouble != "" {
 		m.Health = replica.Degraded

@@ -54,7 +54,7 @@ func (t *Tester) Begin(ctx context.Context, runDir string, cleanUp []string) (en
 		return nil, err
 	}
 	if t.diskless = st.Node.Diskless != ""; t.Proxmox.Present() {
-		t.node = ha.NodeName(t.Proxmox, st.Node.Name)
+		t.node = ha.LocalNode(t.Proxmox, st.Node.Name)
 	}
 	if t.node == "" {
 		return nil, fmt.Errorf("a test starts a guest, and Proxmox is not running on %s: run it on a node of Proxmox", st.Node.Name)

@@ -134,7 +134,7 @@ func checkStateDir(cfg config.Config) *Fault {
 	if err != nil {
 		return newFault(Data, cause+err.Error(), next)
 	}
-	return checkName(cfg, member)
+	return checkIdentity(cfg, member)
 }
 
 func (s Subject) checkDataDir(cfg config.Config, scope Scope) *Fault {
@@ -167,10 +167,19 @@ func (s Subject) checkDataDir(cfg config.Config, scope Scope) *Fault {
 	case err != nil:
 		return newFault(Data, err.Error(), "see the error; trinas rescue reads the volumes of a damaged node")
 	}
-	return checkName(cfg, member)
+	return checkIdentity(cfg, member)
 }
 
-func checkName(cfg config.Config, member replica.Membership) *Fault {
+// checkIdentity finds the keys that name another node, as in a file that was copied from there.
+func checkIdentity(cfg config.Config, member replica.Membership) *Fault {
+	if at, err := netip.ParseAddrPort(cfg.Peer.Advertise); err == nil && !config.HasAddress(at.Addr()) {
+		for _, other := range member.Members {
+			if other.ID != member.ID && other.Address == at.String() {
+				return newFault(Configuration, fmt.Sprintf("peer.advertise = %q is the address of node %s", cfg.Peer.Advertise, other.Name),
+					"remove peer.advertise from trinas.toml, or set it to this node's address")
+			}
+		}
+	}
 	if !cfg.Node.Given || cfg.Node.Name == member.Node {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -44,10 +45,14 @@ func FindUnit(ctx context.Context) *Unit {
 // keys for the unit's own directories are left out: systemd would change their owners, or remove them.
 func decidesAccess(key string) bool {
 	return strings.HasSuffix(key, "Paths") || slices.Contains([]string{
-		"User", "Group", "SupplementaryGroups", "CapabilityBoundingSet", "AmbientCapabilities", "Environment", "WorkingDirectory",
+		"User", "Group", "SupplementaryGroups", "CapabilityBoundingSet", "AmbientCapabilities", "WorkingDirectory",
 		"ProtectSystem", "ProtectHome", "PrivateTmp", "PrivateDevices", "PrivateMounts", "TemporaryFileSystem", "NetworkNamespacePath",
 	}, key)
 }
+
+// ownVariable matches the assignments in Environment= that the agent reads. The others may hold secrets, and
+// systemd-run refuses a malformed one, which systemd only skips.
+var ownVariable = regexp.MustCompile(`"TRINAS_\w+=[^"]*"|'TRINAS_\w+=[^']*'|\bTRINAS_\w+=[^\s"']*`)
 
 func parseUnit(files []byte) *Unit {
 	options, err := unit.DeserializeOptions(bytes.NewReader(files))
@@ -61,7 +66,11 @@ func parseUnit(files []byte) *Unit {
 		case o.Section != "Service":
 		case o.Name == "ExecStart":
 			u.command = strings.Fields(value)
-		case decidesAccess(o.Name):
+		case o.Name == "Environment" && value != "": // an empty one resets the list
+			for _, assignment := range ownVariable.FindAllString(value, -1) {
+				u.properties = append(u.properties, "Environment="+assignment)
+			}
+		case o.Name == "Environment" || decidesAccess(o.Name):
 			u.properties = append(u.properties, o.Name+"="+value)
 		}
 	}

@@ -26,6 +26,10 @@ func TestParseUnit(t *testing.T) {
 	if all := strings.Join(u.properties, " "); !strings.HasSuffix(all, "ProtectHome=no") || strings.Contains(all, "Directory") {
 		t.Errorf("the drop-in must come last, and the agent's directories must be left alone: %s", all)
 	}
+	if all := strings.Join(with("Environment=AUTH=Bearer abc 100% \"TRINAS_X=a b\"\n").properties, "|"); strings.Contains(all, "abc") ||
+		!strings.Contains(all, "|Environment=TRINAS_DATA_SOCKET=/") || !strings.HasSuffix(all, `|Environment="TRINAS_X=a b"`) {
+		t.Errorf("only the agent's own variables may be passed on: %s", all)
+	}
 	for _, dropIn := range []string{"ExecStart=\nExecStart=/usr/local/bin/wrapper agent\n", "ExecStart=\nExecStart=/usr/bin/trinas agent $FLAGS\n", "ExecStart=\n", "BindPaths=%S/x\n"} {
 		if u := with(dropIn); u != nil {
 			t.Errorf("%q is imitated as %+v", dropIn, u)

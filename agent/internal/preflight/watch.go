@@ -6,15 +6,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/agent/internal/problem"
 	"trinas/replica"
 )
 
-const (
-	// Check is the name of the health problem.
-	Check = "restart-fails"
-
-	watchInterval = 30 * time.Second
-)
+const watchInterval = 30 * time.Second
 
 // Watcher repeats Run in the running agent, so that a mistake is reported on the day on which it is made.
 // The zero value has no problems.
@@ -51,10 +47,7 @@ func (w *Watcher) Problems() []replica.Problem {
 
 // Problem returns the fault as a health problem of a node whose agent is running.
 func (f *Fault) Problem(node string) replica.Problem {
-	return replica.Problem{
-		Severity: replica.Warning, Check: Check, Object: replica.ProblemObject{Nodes: node},
-		Text: "node " + node + " would not restart properly: " + f.Cause, Next: "on " + node + ": " + f.Next,
-	}
+	return problem.RestartFails.Problem(replica.ProblemObject{Nodes: node}, "on "+node+": "+f.Next, "node %s would not restart properly: %s", node, f.Cause)
 }
 
 // Reported returns the problem that a node's Watcher has found, even if it is muted.
@@ -63,7 +56,7 @@ func Reported(h replica.ClusterHealth, node string) (p replica.Problem, ok bool)
 	for _, muted := range h.Muted {
 		all = append(all, muted.Problem)
 	}
-	if i := slices.IndexFunc(all, func(p replica.Problem) bool { return p.Check == Check && p.Object.Nodes == node }); i >= 0 {
+	if i := slices.IndexFunc(all, func(p replica.Problem) bool { return problem.RestartFails.Matches(p) && p.Object.Nodes == node }); i >= 0 {
 		return all[i], true
 	}
 	return p, false

@@ -58,9 +58,9 @@ func (r *restoration) restoreConfig(current *pve.GuestConfig, out *control.Resto
 		source := r.restoredSource(d, present)
 		switch {
 		case source == "" && !d.Unused():
-			out.Notes = append(out.Notes, fmt.Sprintf("The restored guest lacks %s (%s).", key, d.Source))
+			out.Notes = append(out.Notes, fmt.Sprintf("The restored guest lacks %s (%s).", key, guestformat.WithoutSecret(d.Source)))
 			if r.saved.hasLost(d.Source) || d.Storage != "" && !d.NoBackup && !d.Excluded {
-				out.Missing = append(out.Missing, fmt.Sprintf("%s (%s)", key, d.Source))
+				out.Missing = append(out.Missing, fmt.Sprintf("%s (%s)", key, guestformat.WithoutSecret(d.Source)))
 			}
 			return ""
 		case d.Unused():

@@ -27,6 +27,8 @@ func copiedValue(key, value string) (copied, note string) {
 			}
 		}
 		return strings.Join(append(options, "link_down=1"), ","), ""
+	case key == "name": // as for Proxmox's clones; a container's hostname stays, because the guest depends on it
+		return "copy-of-" + value, ""
 	case key == "smbios1": // NVIDIA's vGPUs and trinas itself tell guests apart by the UUID
 		return uuidOption.ReplaceAllString(value, "uuid="+newUUID()), ""
 	case key == "ivshmem": // the name is a file of the host, which Proxmox deletes when the guest stops

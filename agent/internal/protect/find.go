@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/guestformat"
 	"trinas/agent/pve"
 )
 
@@ -38,7 +39,7 @@ func AbsentDisks(c *pve.GuestConfig, present []control.PointDisk) (absent []cont
 	for _, d := range c.Disks() {
 		isPresent := slices.ContainsFunc(present, func(p control.PointDisk) bool { return p.Key == KeyOf(c, d.Source) })
 		if !isPresent && !d.CDROM && !d.CloudInit() && !d.Unused() && d.Source != "none" && d.Source != "" {
-			absent = append(absent, control.AbsentDisk{Key: d.Key, Source: d.Source, NoBackup: d.NoBackup, Excluded: d.Excluded})
+			absent = append(absent, control.AbsentDisk{Key: d.Key, Source: guestformat.WithoutSecret(d.Source), NoBackup: d.NoBackup, Excluded: d.Excluded})
 		}
 	}
 	return absent

@@ -87,7 +87,7 @@ func (f *finder) configured(ctx context.Context, c pve.GuestConfig) (Guest, erro
 		required := !cd.Unused() && !cd.CDROM && !f.inv.excludes(g, cd)
 		if !isOurs || cd.CDROM && !cd.CloudInit() {
 			if required && (cd.Storage != "" || c.Kind == "vm") { // a bind mount is not expected in a point
-				g.Unprotected = fmt.Sprintf("its disk %s (%s) is not in a volume of trinas: move it to one, or exclude it with the tag %s%[1]s", cd.Key, cd.Source, pve.ExcludeTag)
+				g.Unprotected = fmt.Sprintf("its disk %s (%s) is not in a volume of trinas: move it to one, or exclude it with the tag %s%[1]s", cd.Key, guestformat.WithoutSecret(cd.Source), pve.ExcludeTag)
 			}
 			continue
 		}

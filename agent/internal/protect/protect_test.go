@@ -154,7 +154,7 @@ func TestRestore_FromPoint(t *testing.T) {
 		s.refused(control.RestoreRequest{Guest: "100", At: clean, As: "101"}, "guest 101 exists already")
 		s.refused(control.RestoreRequest{Guest: "100", At: clean.Add(-day)}, "no restore point that old")
 		s.refused(control.RestoreRequest{Guest: "100", As: "../7"}, "not a guest's number")
-		s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", At: clean, As: "9100"}), edited(conf, "100/vm-100", "9100/vm-9100",
+		s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", At: clean, As: "9100"}), edited(conf, "name: ", "name: copy-of-", "100/vm-100", "9100/vm-9100",
 			"onboot: 1\n", "", "BC:24:11:00:00:01,bridge=vmbr0", "new,bridge=vmbr0,link_down=1", "scsi2: local-lvm:vm-100-disk-9,backup=0\n", "", "vmgenid: old", "vmgenid: new"))
 		s.expect(diskPath(9100, 0), "clean")
 		s.expect(diskPath(100, 0), "encrypted")

@@ -108,7 +108,7 @@ func TestRestore_FromTwoTrashes(t *testing.T) {
 					s.must(v.Write(t.Context(), recordDir+"/"+saved[0].name, r))
 				}
 			}
-			s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", As: "900"}), edited(spreadConf, "100/vm-100", "900/vm-900"))
+			s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", As: "900"}), edited(spreadConf, "name: ", "name: copy-of-", "100/vm-100", "900/vm-900"))
 			s.expect(diskPath(900, 0), "system")
 			bulk.expect(diskPath(900, 0), "data")
 

@@ -76,7 +76,7 @@ func TestSpread_PointsAndRestore(t *testing.T) {
 		if s.must(err); len(found.Disks) != 2 || found.Disks[0].Volume == found.Disks[1].Volume || len(found.Absent) > 0 {
 			t.Errorf("%+v", found)
 		}
-		s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", As: "900"}), edited(spreadConf, "100/vm-100", "900/vm-900"))
+		s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", As: "900"}), edited(spreadConf, "name: ", "name: copy-of-", "100/vm-100", "900/vm-900"))
 		s.expect(diskPath(900, 0), "system")
 		bulk.expect(diskPath(900, 0), "data")
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/problem"
 	"trinas/replica"
 	"trinas/replica/cluster"
 )
@@ -184,7 +185,7 @@ func (s *Service) Led() []control.VolumeProtection {
 func (s *Service) Problems() (problems []replica.Problem) {
 	for _, v := range s.Led() {
 		object := replica.ProblemObject{Volume: v.Volume}
-		add := func(check, next, what string, has func(control.GuestProtection) bool) {
+		add := func(kind problem.Kind, next, what string, has func(control.GuestProtection) bool) {
 			guests := slices.DeleteFunc(slices.Clone(v.Guests), func(g control.GuestProtection) bool { return !has(g) })
 			if len(guests) == 0 {
 				return
@@ -193,29 +194,29 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			for _, g := range guests {
 				ids = append(ids, g.Guest)
 			}
-			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, NameGuests(ids)); check == "guest-unprotected" {
+			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, NameGuests(ids)); kind == problem.GuestUnprotected {
 				what += fmt.Sprintf(" (%s: %s)", guests[0].Guest, guests[0].Unprotected)
 			}
-			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: check, Object: object, Text: what, Next: next, Guests: strings.Join(ids, " ")})
+			problems = append(problems, problem.OfGuests(ids, kind.Problem(object, next, "%s", what)))
 		}
-		add("guest-unprotected", fmt.Sprintf("see trinas points, and fix the cause; or trinas protect %s --guest NUMBER --off", v.Volume),
+		add(problem.GuestUnprotected, fmt.Sprintf("see trinas points, and fix the cause; or trinas protect %s --guest NUMBER --off", v.Volume),
 			"guests get no restore points", func(g control.GuestProtection) bool { return g.Unprotected != "" })
-		add("point-overdue", cmp.Or(v.Error, "see trinas events, and whether Proxmox has locked them"),
+		add(problem.PointOverdue, cmp.Or(v.Error, "see trinas events, and whether Proxmox has locked them"),
 			"the restore points of guests are overdue", func(g control.GuestProtection) bool { return g.Unprotected == "" && isOverdue(g, s.node.WallClock()) })
-		add("test-failed", "trinas points shows the cause; repair the guest, and repeat trinas points test NUMBER after its next point",
+		add(problem.TestFailed, "trinas points shows the cause; repair the guest, and repeat trinas points test NUMBER after its next point",
 			"guests have failed their restore tests", func(g control.GuestProtection) bool { return !g.Removed && g.LastTest.Result == control.TestFailed })
-		add("guest-untested", "trinas points shows the cause; remove it or choose another node, and repeat trinas points test NUMBER",
+		add(problem.GuestUntested, "trinas points shows the cause; remove it or choose another node, and repeat trinas points test NUMBER",
 			"the restores of guests could not be tested", func(g control.GuestProtection) bool { return !g.Removed && g.LastTest.Result == control.TestUntested })
-		add("write-surge", "check them for ransomware; trinas points NUMBER shows the last point before the surge",
+		add(problem.WriteSurge, "check them for ransomware; trinas points NUMBER shows the last point before the surge",
 			"guests have rewritten much of their disks within the last day", func(g control.GuestProtection) bool { return !g.Surge.IsZero() })
 		if ids := v.UnusedExceptions; len(ids) > 0 {
-			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "exception-unused", Object: object, Guests: strings.Join(ids, " "),
-				Text: fmt.Sprintf("volume %s: exceptions name guests that do not exist, or no longer have that number: %s", v.Volume, NameGuests(ids)),
-				Next: fmt.Sprintf("end each with trinas protect %s --guest NUMBER --inherit, or set it again for the new guest", v.Volume)})
+			problems = append(problems, problem.OfGuests(ids, problem.ExceptionUnused.Problem(object,
+				fmt.Sprintf("end each with trinas protect %s --guest NUMBER --inherit, or set it again for the new guest", v.Volume),
+				"volume %s: exceptions name guests that do not exist, or no longer have that number: %s", v.Volume, NameGuests(ids))))
 		}
 		if v.Error != "" && v.Guests == nil {
-			problems = append(problems, replica.Problem{Severity: replica.Warning, Check: "point-overdue", Object: object, Next: v.Error,
-				Text: fmt.Sprintf("volume %s: no restore points can be taken, and no configurations can be saved for the trash", v.Volume)})
+			problems = append(problems, problem.PointOverdue.Problem(object, v.Error,
+				"volume %s: no restore points can be taken, and no configurations can be saved for the trash", v.Volume))
 		}
 	}
 	return append(problems, testCopyProblems(s.node.Name(), s.testCopy.Load(), s.node.WallClock())...)

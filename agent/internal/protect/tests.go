@@ -1,6 +1,7 @@
 package protect
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/ha"
+	"trinas/agent/internal/problem"
 	"trinas/agent/internal/store"
 	"trinas/agent/pve"
 	"trinas/replica"
@@ -140,7 +143,7 @@ func (s *Service) watchTestCopy() {
 	if s.proxmox == "" {
 		return
 	}
-	if note, err := s.proxmox.TestCopy(s.node.Name()); err == nil {
+	if note, err := s.proxmox.TestCopy(cmp.Or(ha.LocalNode(s.proxmox, s.node.Name()), s.node.Name())); err == nil {
 		s.testCopy.Store(&note)
 	}
 }
@@ -154,7 +157,6 @@ func testCopyProblems(node string, note *pve.TestCopy, now time.Time) []replica.
 	if note.Error != "" {
 		next = note.Error + "; then " + next
 	}
-	return []replica.Problem{{Severity: replica.Warning, Check: "test-copy-left", Object: replica.ProblemObject{Nodes: node},
-		Guests: strconv.Itoa(note.VMID), Next: next,
-		Text: fmt.Sprintf("node %s: a restore test has left its copy behind: %d", node, note.VMID)}}
+	return []replica.Problem{problem.OfGuests([]string{strconv.Itoa(note.VMID)}, problem.TestCopyLeft.Problem(replica.ProblemObject{Nodes: node}, next,
+		"node %s: a restore test has left its copy behind: %d", node, note.VMID))}
 }

@@ -29,6 +29,8 @@ var rules = sync.OnceValue(func() (all []rule) {
 	// Errors in trinas.toml quote the value, and a failed alert quotes the program's output.
 	add(`(alert\.(?:command|mail)(?::| is in the wrong place:) ).*`, "alert.")
 	add(`(put the value in quotes: ).*`, "in quotes")
+	// systemd quotes what it cannot parse in a unit, such as a value of Environment= with a space.
+	add(`(, ignoring: ).*`, ", ignoring: ")
 	// A webhook's secret can be in any part of its URL.
 	add(`(://)[^\s"]+`, "://")
 

@@ -73,7 +73,7 @@ func lockGuest(ctx context.Context, client Client, dir pve.Dir, restored pve.Gue
 		if err != nil {
 			return before, locked, err
 		}
-		before = pve.GuestConfig{VMID: restored.VMID, Kind: restored.Kind, Node: ha.NodeName(dir, st.Node.Name)}
+		before = pve.GuestConfig{VMID: restored.VMID, Kind: restored.Kind, Node: ha.LocalNode(dir, st.Node.Name)}
 		if locked = before.With("lock", "create"); before.Node == "" {
 			return before, locked, fmt.Errorf("this node, %s, is not one of Proxmox's nodes: run the command on one of those", st.Node.Name)
 		}

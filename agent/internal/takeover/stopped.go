@@ -46,7 +46,7 @@ func isStopped(ctx context.Context, client Client, dir pve.Dir, guest string) bo
 	if c.Kind == "ct" {
 		command, folder = "pct", "lxc"
 	}
-	if st, err := client.Status(ctx); err == nil && st.Status != nil && ha.NodeName(dir, st.Node.Name) == c.Node {
+	if st, err := client.Status(ctx); err == nil && st.Status != nil && ha.LocalNode(dir, st.Node.Name) == c.Node {
 		out, err := exec.CommandContext(ctx, command, "status", guest).Output()
 		return err == nil && strings.TrimSpace(string(out)) == "status: stopped"
 	}

@@ -156,7 +156,7 @@ func (a *Book) Search(ctx context.Context, name, addr string) error {
 func (a *Book) Trouble(m cluster.Member) (what, do string) {
 	if m.ID == a.Self {
 		if own := a.Own(); own != m.Address {
-			return a.notNoted(own, m.Address)
+			return a.notNoted(m, own)
 		}
 		return "", ""
 	}
@@ -177,14 +177,20 @@ func (a *Book) Trouble(m cluster.Member) (what, do string) {
 		return fmt.Sprintf("advertises %s, which is unreachable from here; it is connected at %s", told, a.Net.Address(m.ID)),
 			"correct peer.advertise there, or open the firewall"
 	case addr != m.Address:
-		return a.notNoted(addr, m.Address)
+		return a.notNoted(m, addr)
 	}
 	return "", ""
 }
 
 // notNoted explains why the cluster log does not have a node's new address yet.
-func (a *Book) notNoted(now, before string) (what, do string) {
-	what = fmt.Sprintf("is at %s now, and the cluster has noted %s", now, before)
+func (a *Book) notNoted(m cluster.Member, now string) (what, do string) {
+	for _, other := range a.Cluster.State().Nodes {
+		if other.ID != m.ID && other.Address == now && (other.ID == a.Self || a.Net.Connected(other.ID)) {
+			return fmt.Sprintf("advertises %s, which the cluster has noted for %s", now, other.Name),
+				fmt.Sprintf("unless the two have just exchanged their addresses, correct peer.advertise on %s, and restart its agent", m.Name)
+		}
+	}
+	what = fmt.Sprintf("is at %s now, and the cluster has noted %s", now, m.Address)
 	if a.ClusterLeader() == 0 {
 		return what, "this resolves automatically when a majority of the nodes is connected"
 	}

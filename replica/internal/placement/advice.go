@@ -14,7 +14,7 @@ import (
 func AdviseMoves(st *status.Status, replaceAfter time.Duration) {
 	for i := range st.Health.Problems {
 		p := &st.Health.Problems[i]
-		if p.Check != "node-unreachable" && p.Check != "node-diskless" && p.Check != "pool-failed" {
+		if !status.NodeUnreachable.Matches(*p) && !status.NodeDiskless.Matches(*p) && !status.PoolFailed.Matches(*p) {
 			continue
 		}
 		scope := RebalanceScope{From: p.Object.Nodes, Pool: p.Object.Pool}

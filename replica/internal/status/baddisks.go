@@ -74,8 +74,8 @@ func (v *VolumeStatus) BadBlockProblems() (l []Problem) {
 		l = append(l, v.badFileProblem(byPath[path]))
 	}
 	if v.BadBlocks.More > 0 {
-		l = append(l, Problem{Severity: Critical, Check: "bad-blocks", Object: Object{Volume: v.Name}, Next: "they are listed once the others are dealt with",
-			Text: fmt.Sprintf("volume %s has further bad blocks: up to %d more ranges", v.Name, v.BadBlocks.More)})
+		l = append(l, BadBlocksFound.Problem(Object{Volume: v.Name}, "they are listed once the others are dealt with",
+			"volume %s has further bad blocks: up to %d more ranges", v.Name, v.BadBlocks.More))
 	}
 	return l
 }
@@ -83,7 +83,7 @@ func (v *VolumeStatus) BadBlockProblems() (l []Problem) {
 // badFileProblem describes the ranges of one file.
 func (v *VolumeStatus) badFileProblem(ranges []BadRange) Problem {
 	first := ranges[0]
-	p := Problem{Severity: Warning, Check: "bad-blocks", Guests: first.Guest, Object: Object{Volume: v.Name, File: first.Path}}
+	p := Problem{Severity: Warning, Check: BadBlocksFound.Name, Guests: first.Guest, Object: Object{Volume: v.Name, File: first.Path}}
 	p.Next = "no running guest needs them; delete those snapshots, or let them expire"
 	if i := slices.IndexFunc(ranges, func(r BadRange) bool { return r.Live }); i >= 0 {
 		p.Severity, p.Next = Critical, v.nextForLiveRange(ranges[i])
@@ -150,7 +150,7 @@ func (l *Problems) addDiskErrors(n *NodeStatus) {
 	if n.ReadErrors == 0 {
 		return
 	}
-	l.Add(Warning, "disk-errors", OnNodes(n.Name), "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+
+	l.Add(DiskErrors, OnNodes(n.Name), "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+
 		"to replace it, restart the agent without it, mount an empty one and run trinas node rebuild on "+n.Name,
 		"the data disk of %s has read errors: %s since the agent started", n.Name, unreadableSectors(n.ReadErrors))
 }

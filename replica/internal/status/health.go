@@ -30,6 +30,9 @@ type Machine struct {
 	Reason string  `json:"reason,omitempty"`
 	Busy   float64 `json:"busy"` // from 0 (idle) to 1 (CPUs or disks saturated)
 
+	// Host is NodeStatus.Host. Releases up to 0.5.0 omit it.
+	Host string `json:"host,omitempty"`
+
 	// Problems are the machine's contribution to the cluster's verdict. They are sent together with
 	// the node's own problems.
 	Problems []Problem `json:"-"`

@@ -123,7 +123,7 @@ func (l *Problems) addPools(n *NodeStatus) {
 	for _, p := range n.PoolList() {
 		object := Object{Nodes: n.Name, Pool: p.Name}
 		if p.Slow != "" {
-			l.Add(Warning, "disk-slow", object, "check that disk (journalctl -k, smartctl) and what else uses it, and replace it if it stays slow; "+
+			l.Add(DiskSlow, object, "check that disk (journalctl -k, smartctl) and what else uses it, and replace it if it stays slow; "+
 				"other nodes serve its guests if they can", "the disk of pool %s on %s %s", p.Name, n.Name, p.Slow)
 		}
 		if p.Name == cluster.DefaultPool {
@@ -132,13 +132,13 @@ func (l *Problems) addPools(n *NodeStatus) {
 		refill := fmt.Sprintf("mount an empty one at %s and run trinas pool rebuild %s on %s", p.Path, p.Name, n.Name)
 		switch {
 		case p.Unavailable != "":
-			l.Add(Warning, "pool-failed", object, "repair or mount its disk; if that is lost, "+refill,
+			l.Add(PoolFailed, object, "repair or mount its disk; if that is lost, "+refill,
 				"pool %s on %s is unavailable, and its replicas are out of service: %s", p.Name, n.Name, p.Unavailable)
 		case p.Lack != "":
-			l.Add(Warning, "pool-full", object, "free space in that pool", "pool %s on %s accepts no new data: %s", p.Name, n.Name, p.Lack)
+			l.Add(PoolFull, object, "free space in that pool", "pool %s on %s accepts no new data: %s", p.Name, n.Name, p.Lack)
 		}
 		if p.ReadErrors > 0 {
-			l.Add(Warning, "disk-errors", object, "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+
+			l.Add(DiskErrors, object, "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+
 				"to replace it, unmount it (umount --lazy), "+refill,
 				"the disk of pool %s on %s has read errors: %s since the agent started", p.Name, n.Name, unreadableSectors(p.ReadErrors))
 		}
@@ -163,7 +163,7 @@ func (l *Problems) addMissingPool(st *Status, v *VolumeStatus) {
 		lacking = append(lacking, n.Name)
 	}
 	if len(lacking) > 0 {
-		l.Add(Warning, "pool-missing", Object{Volume: v.Name, Pool: v.Pool()},
+		l.Add(PoolMissing, Object{Volume: v.Name, Pool: v.Pool()},
 			fmt.Sprintf("mount a disk, and run trinas pool add %s DIRECTORY on %s; with the replaced node's disk, only the changes are copied", v.Pool(), lacking[0]),
 			"volume %s cannot get a new replica, because pool %s is missing on %s", v.Name, v.Pool(), text.List(lacking, "and"))
 	}
@@ -172,12 +172,12 @@ func (l *Problems) addMissingPool(st *Status, v *VolumeStatus) {
 // addPoolMove reports a replica whose move to another pool has failed, or makes no progress.
 func (l *Problems) addPoolMove(v *VolumeStatus, r ReplicaStatus) {
 	if m := r.PoolMove; m != nil && m.Stuck {
-		l.Add(Warning, "pool-move-stuck", Object{Nodes: r.Node, Volume: v.Name},
+		l.Add(PoolMoveStuck, Object{Nodes: r.Node, Volume: v.Name},
 			"limit the writes of its guests for a while (trinas top shows them), or raise resync.rate on that node; the move then continues",
 			"the replica of volume %s on %s does not get to pool %s, because its guests write faster than it is copied", v.Name, r.Node, m.To)
 	}
 	if m := r.PoolMove; m != nil && m.Failure != "" {
-		l.Add(Warning, "pool-move-failed", Object{Nodes: r.Node, Volume: v.Name},
+		l.Add(PoolMoveFailed, Object{Nodes: r.Node, Volume: v.Name},
 			fmt.Sprintf("fix that cause, and it continues within a minute; or cancel it with trinas volume set %s --pool %s", v.Name, cmp.Or(r.Pool, cluster.DefaultPool)),
 			"the replica of volume %s on %s cannot move to pool %s: %s", v.Name, r.Node, m.To, m.Failure)
 	}

@@ -54,15 +54,12 @@ const (
 	nearQuotaPercent = 85
 )
 
-// CheckWitnessFailed is the Check of a witness that cannot store its votes.
-const CheckWitnessFailed = "witness-failed"
-
 // Problems collects problems. One that several nodes report is listed once.
 type Problems []Problem
 
 // Add adds a problem whose text is formatted as by fmt.Sprintf.
-func (l *Problems) Add(severity Verdict, check string, object Object, next, format string, args ...any) {
-	l.AddAll(Problem{Severity: severity, Check: check, Object: object, Text: fmt.Sprintf(format, args...), Next: next})
+func (l *Problems) Add(kind Kind, object Object, next, format string, args ...any) {
+	l.AddAll(kind.Problem(object, next, format, args...))
 }
 
 // AddAll adds the problems that are not listed yet.
@@ -92,12 +89,12 @@ func (l *Problems) AddLinks(a, b string, links []link.Status) {
 			continue
 		}
 		if used.State.Faulty() {
-			l.Add(Warning, "link-faulty", OnNodes(a, b), nextNetwork, "the link between %s %s", pair, linkText(used.State))
+			l.Add(LinkFaulty, OnNodes(a, b), nextNetwork, "the link between %s %s", pair, linkText(used.State))
 		}
 		if used.Fallback {
-			l.Add(Warning, "link-fallback", OnNodes(a, b), nextNetwork, "traffic between %s uses a fallback link, because the preferred one is faulty", pair)
+			l.Add(LinkFallback, OnNodes(a, b), nextNetwork, "traffic between %s uses a fallback link, because the preferred one is faulty", pair)
 		} else if slices.ContainsFunc(links, func(spare link.Status) bool { return !spare.InUse && spare.Verified != 0 && spare.State.Faulty() }) {
-			l.Add(Warning, "fallback-faulty", OnNodes(a, b), nextNetwork, "a fallback link between %s is faulty", pair)
+			l.Add(FallbackFaulty, OnNodes(a, b), nextNetwork, "a fallback link between %s is faulty", pair)
 		}
 	}
 }
@@ -121,13 +118,13 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 	for _, w := range st.Waits {
 		where := Object{Nodes: w.Node, Volume: w.Volume}
 		if w.Refused {
-			l.Add(Critical, "writes-refused", where, w.Next, "writes to volume %s on %s are refused: %s", w.Volume, w.Node, w.Reason)
+			l.Add(WritesRefused, where, w.Next, "writes to volume %s on %s are refused: %s", w.Volume, w.Node, w.Reason)
 		} else {
-			l.Add(Critical, "guests-wait", where, w.Next, "guests on %s wait for volume %s: %s", w.Node, w.Volume, w.Reason)
+			l.Add(GuestsWait, where, w.Next, "guests on %s wait for volume %s: %s", w.Node, w.Volume, w.Reason)
 		}
 	}
 	if s := st.Cluster.Split; s != nil {
-		l.Add(Critical, "split", Object{Cluster: true}, "trinas status says how to end one of them",
+		l.Add(ClusterSplit, Object{Cluster: true}, "trinas status says how to end one of them",
 			"there are two clusters: this node and %s have each acknowledged writes that the other side lacks", strings.Join(s.Nodes, ", "))
 	}
 	l.addClusterState(st, v.Leaderless)
@@ -148,7 +145,7 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 		if len(st.tally(nil, 0).faults) > 0 {
 			next = "stop no other node; if it lasts, see trinas node list, and the journal of that node"
 		}
-		l.Add(Warning, "no-redundancy", Object{Cluster: true}, next, "%s", st.Margin)
+		l.Add(NoRedundancy, Object{Cluster: true}, next, "%s", st.Margin)
 	}
 	slices.SortStableFunc(l, func(a, b Problem) int { return cmp.Compare(b.Severity.Code(), a.Severity.Code()) })
 	st.Health = withMutes(l, Mutes(v.State), v.Now)
@@ -178,57 +175,57 @@ func (l *Problems) addClusterState(st *Status, leaderless time.Duration) {
 	hearsPrimary := !st.Node.Witness || voters.Contains(st.Node.ID)
 	switch {
 	case st.Cluster.Primary == "" && (!majority || hearsPrimary && leaderless >= WaitLimit):
-		l.Add(Critical, "no-majority", Object{Cluster: true}, next, "the cluster's state has no primary, so volumes and nodes cannot be changed")
+		l.Add(NoMajority, Object{Cluster: true}, next, "the cluster's state has no primary, so volumes and nodes cannot be changed")
 	// A primary does not step down while a witness answers, even if that witness cannot store its votes.
 	case st.Cluster.Primary == st.Node.Name && !majority:
-		l.Add(Critical, "no-majority", Object{Cluster: true}, next, "the cluster's state has no majority, so volumes and nodes cannot be changed: %s", st.tally(nil, 0).explain())
+		l.Add(NoMajority, Object{Cluster: true}, next, "the cluster's state has no majority, so volumes and nodes cannot be changed: %s", st.tally(nil, 0).explain())
 	}
 }
 
 func (l *Problems) addCut(a, b string) {
-	l.Add(Warning, "link-cut", OnNodes(a, b), nextNetwork, "%s and %s are running and do not reach each other", min(a, b), max(a, b))
+	l.Add(LinkCut, OnNodes(a, b), nextNetwork, "%s and %s are running and do not reach each other", min(a, b), max(a, b))
 }
 
 func (l *Problems) addNode(st *Status, n *NodeStatus) {
 	switch {
 	case n.Joining || n.Lost:
 	case n.Leaving && !n.Connected:
-		l.Add(Warning, "node-leaving", OnNodes(n.Name), "wait until its replicas are rebuilt on other nodes: trinas status shows the progress",
+		l.Add(NodeLeaving, OnNodes(n.Name), "wait until its replicas are rebuilt on other nodes: trinas status shows the progress",
 			"node %s is unreachable, and is being replaced or removed", n.Name)
 	case len(n.ReachedByList()) > 0:
 		l.addCut(st.Node.Name, n.Name)
 	case !n.Connected || linkInUse(n).State == link.Down:
-		l.Add(Warning, "node-unreachable", OnNodes(n.Name), fmt.Sprintf("start it or repair its network; if it was reinstalled and has its data disk, "+
+		l.Add(NodeUnreachable, OnNodes(n.Name), fmt.Sprintf("start it or repair its network; if it was reinstalled and has its data disk, "+
 			"run trinas node resume on %s; if it is lost permanently, trinas node replace %[1]s", n.Name),
 			"node %s is unreachable", n.Name)
 	case n.AddressTrouble != "":
-		l.Add(Warning, "address", OnNodes(n.Name), n.AddressRemedy, "node %s %s", n.Name, n.AddressTrouble)
+		l.Add(AddressWrong, OnNodes(n.Name), n.AddressRemedy, "node %s %s", n.Name, n.AddressTrouble)
 	}
 	if n.Diskless != "" {
-		l.Add(Warning, "node-diskless", OnNodes(n.Name), "repair or mount the data disk or log device; if it is lost, mount an empty one and run trinas node rebuild on "+n.Name,
+		l.Add(NodeDiskless, OnNodes(n.Name), "repair or mount the data disk or log device; if it is lost, mount an empty one and run trinas node rebuild on "+n.Name,
 			"node %s runs without its data disk, and has no replica and no vote: %s", n.Name, n.Diskless)
 	}
 	l.addDiskErrors(n)
 	l.addPools(n)
 	if n.Twice != nil {
-		l.Add(Warning, "node-twice", OnNodes(n.Name), "stop the copy, and run trinas wipe on it", "node %s has been seen on two machines", n.Name)
+		l.Add(NodeTwice, OnNodes(n.Name), "stop the copy, and run trinas wipe on it", "node %s has been seen on two machines", n.Name)
 	}
 	if n.ClockAhead != 0 {
-		l.Add(Warning, "clock", OnNodes(n.Name), "set up time synchronization on that node", "the clock of %s is off by %s", n.Name, n.ClockAhead.Abs().Round(time.Second))
+		l.Add(ClockOff, OnNodes(n.Name), "set up time synchronization on that node", "the clock of %s is off by %s", n.Name, n.ClockAhead.Abs().Round(time.Second))
 	}
 }
 
 func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 	if v.Primary == "" {
 		reason, next := st.explainNoPrimary(v)
-		l.Add(Critical, "no-primary", Object{Volume: v.Name}, next, "volume %s is not served: %s", v.Name, reason)
+		l.Add(NoPrimary, Object{Volume: v.Name}, next, "volume %s is not served: %s", v.Name, reason)
 	}
 	l.addSpace(v)
 	l.AddAll(v.BadBlockProblems()...)
 	l.addOverdue(v)
 	l.addMissingPool(st, v)
 	if v.Missing > 0 {
-		l.Add(Warning, "replica-missing", Object{Volume: v.Name}, fmt.Sprintf("create it on a node that has none (trinas volume rebuild %s NODE), or join a new node (trinas token)", v.Name),
+		l.Add(ReplicaMissing, Object{Volume: v.Name}, fmt.Sprintf("create it on a node that has none (trinas volume rebuild %s NODE), or join a new node (trinas token)", v.Name),
 			"volume %s lacks a replica", v.Name)
 	}
 	for _, r := range v.Replicas {
@@ -236,14 +233,14 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 		switch {
 		case st.node(r.Node).Diskless != "", st.isInUnavailablePool(r): // addNode reports it once
 		case r.State == Failed:
-			l.Add(Warning, "replica-failed", replica, fmt.Sprintf("fix that cause; then run trinas volume retry %s on %s, or trinas volume rebuild %[1]s %[2]s", v.Name, r.Node),
+			l.Add(ReplicaFailed, replica, fmt.Sprintf("fix that cause; then run trinas volume retry %s on %s, or trinas volume rebuild %[1]s %[2]s", v.Name, r.Node),
 				"the replica of volume %s on %s has failed: %s", v.Name, r.Node, r.Reason)
 		case v.Primary != "" && r.State != UpToDate && st.node(r.Node).Connected:
-			l.Add(Warning, "replica-behind", replica, "stop no other node until trinas status shows it UpToDate", "%s", st.faultOf(v, st.node(r.Node)).sentence)
+			l.Add(ReplicaBehind, replica, "stop no other node until trinas status shows it UpToDate", "%s", st.faultOf(v, st.node(r.Node)).sentence)
 		}
 		l.addPoolMove(v, r)
 		if r.Damaged > 0 {
-			l.Add(Warning, "replica-damaged", replica, fmt.Sprintf("check that disk, then trinas verify %s --repair", v.Name),
+			l.Add(ReplicaDamaged, replica, fmt.Sprintf("check that disk, then trinas verify %s --repair", v.Name),
 				"the replica of volume %s on %s has %d damaged ranges", v.Name, r.Node, r.Damaged)
 		}
 	}
@@ -258,7 +255,7 @@ func (l *Problems) addOverdue(v *VolumeStatus) {
 	if v.Verify.Verified != nil {
 		since = "since " + v.Verify.Verified.Format(time.DateOnly)
 	}
-	l.Add(Warning, "verify-overdue", Object{Volume: v.Name},
+	l.Add(VerifyOverdue, Object{Volume: v.Name},
 		fmt.Sprintf("run trinas verify %s --repair, which says what it waits for; if it is too slow, raise verify.rate or verify.interval", v.Name),
 		"volume %s has had no complete verification %s", v.Name, since)
 }
@@ -302,10 +299,10 @@ func (v *VolumeStatus) nextQuota() string {
 func (l *Problems) addSpace(v *VolumeStatus) {
 	switch {
 	case v.atQuota():
-		l.Add(Critical, "volume-full", Object{Volume: v.Name}, v.nextQuota(), "volume %s has reached its quota of %s", v.Name, text.Bytes(v.QuotaBytes))
+		l.Add(VolumeFull, Object{Volume: v.Name}, v.nextQuota(), "volume %s has reached its quota of %s", v.Name, text.Bytes(v.QuotaBytes))
 	case v.Full:
-		l.Add(Critical, "volume-full", Object{Volume: v.Name}, nextFreeSpace, "volume %s is full", v.Name)
+		l.Add(VolumeFull, Object{Volume: v.Name}, nextFreeSpace, "volume %s is full", v.Name)
 	case v.QuotaBytes > 0 && v.UsedBytes >= v.QuotaBytes/100*nearQuotaPercent:
-		l.Add(Warning, "volume-near-quota", Object{Volume: v.Name}, v.nextQuota(), "volume %s uses more than %d %% of its quota of %s", v.Name, nearQuotaPercent, text.Bytes(v.QuotaBytes))
+		l.Add(VolumeNearQuota, Object{Volume: v.Name}, v.nextQuota(), "volume %s uses more than %d %% of its quota of %s", v.Name, nearQuotaPercent, text.Bytes(v.QuotaBytes))
 	}
 }

@@ -91,7 +91,7 @@ type Report struct {
 // clusterFailed reports whether the sender's disk keeps it from voting in the cluster group.
 func (r *Report) clusterFailed() bool {
 	_, failed := r.Failed[cluster.Group]
-	return failed || slices.ContainsFunc(r.Problems, func(p Problem) bool { return p.Check == CheckWitnessFailed })
+	return failed || slices.ContainsFunc(r.Problems, WitnessFailed.Matches)
 }
 
 // ForWitness removes the names of guests and files from a report that is sent to a witness.

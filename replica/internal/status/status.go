@@ -7,6 +7,7 @@ package status
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"trinas/replica/internal/link"
@@ -83,6 +84,9 @@ type NodeStatus struct {
 	// Lost means that the others have continued without the node. It remains listed only for
 	// volumes that have no other complete replica.
 	Lost bool `json:"lost,omitempty"`
+
+	// Host is the name of the node's host, if that differs from Name, as after the host was renamed.
+	Host string `json:"host,omitempty"`
 
 	// ReachedBy names the nodes that reach the node while this one does not. If there are any, the
 	// node is running and its link to this node is down.
@@ -202,4 +206,9 @@ func (st *Status) namesOf(ids []uint64) (names []string) {
 // IsUpToDate reports whether a node's replica of a volume is UpToDate.
 func IsUpToDate(st Status, id volume.ID, node string) bool {
 	return st.volume(id).replicaOn(node).State == UpToDate
+}
+
+// IsOn reports whether a host name, such as Proxmox's name of a node, means this node.
+func (n NodeStatus) IsOn(host string) bool {
+	return strings.EqualFold(n.Name, host) || n.Host != "" && strings.EqualFold(n.Host, host)
 }

@@ -24,6 +24,7 @@ use Trinas::Disk;
 use Trinas::Mount;
 use Trinas::Settings;
 use Trinas::Snapshots;
+use Trinas::TaskLog;
 use Trinas::Transfer;
 use Trinas::Trim;
 use Trinas::Users;
@@ -37,7 +38,7 @@ my $STATUS_OLD = 60; # seconds that the last numbers do when the agent is late
 # What each version of the storage API meant for this plugin:
 #  10  rename_volume, volume_snapshot_info, attributes           PVE 8.2, 8.3: inherited
 #  11  backup providers; sensitive properties are declared       PVE 8.4: none
-#  12  qemu_blockdev_options; get_formats, rename_snapshot,      PVE 9.0: done; inherited
+#  12  qemu_blockdev_options, get_formats; rename_snapshot,      PVE 9.0: done; inherited
 #      volume_qemu_snapshot_method
 #  13  $hints of activate_volume; on_update_hook_full            PVE 9.1: not needed; done
 #  14  get_identity                                              PVE 9.2: done
@@ -102,6 +103,13 @@ sub check_config {
     }
     $config->{shared} = 1 if $create || exists($config->{shared});
     return $class->SUPER::check_config($storeid, $config, $create, $skip_schema_check);
+}
+
+# Proxmox's dialogs choose qcow2 whenever it is offered. Disks that exist, and those that are asked for as qcow2, do not
+# depend on this.
+sub get_formats {
+    my ($class, $scfg, $storeid) = @_;
+    return Trinas::Settings::offered_formats($scfg);
 }
 
 # Hooks: called under the lock of storage.cfg.
@@ -188,8 +196,8 @@ sub on_delete_hook {
 
 # Storage
 
-# 0 when this node cannot serve while others may: Proxmox then says that the storage is not online. What
-# the agent refuses, with its reason, is left to activate_storage, which can tell it.
+# Dies when this node cannot serve while others may. Proxmox shows the reason, whereas for a result of 0 it says only
+# "not online". What the agent refuses is left to activate_storage.
 sub check_connection {
     my ($class, $storeid, $scfg) = @_;
 
@@ -198,8 +206,7 @@ sub check_connection {
     my $why = $got->{error};
     $why //= $got->{answer}->{reason} // 'this node is cut off' if is_true($got->{answer}->{cut_off});
     return 1 if !defined($why);
-    warn "storage '$storeid': " . Trinas::Agent::one_line($why) . "\n";
-    return 0;
+    die Trinas::Agent::one_line($why) . "\n";
 }
 
 # Who activates a storage looks at its files next, and would hang there without a primary. pvestatd does not, and
@@ -338,6 +345,7 @@ sub activate_volume {
         if (my $path = recorded($class, $scfg, $volname, $snapname)) {
             my $got = Trinas::Volume::change($scfg, 'activate', $path, $LIMIT->{activate});
             die "$got->{error}\n" if defined($got->{error});
+            Trinas::TaskLog::warn_if_degraded($scfg, $storeid);
         } else {
             Trinas::Volume::serving($scfg, $LIMIT->{activate} - $LIMIT->{release} - $LIMIT->{check});
             Trinas::Volume::file_of($class, $scfg, $volname, $LIMIT->{release}, $snapname);
@@ -354,7 +362,7 @@ sub activate_volume {
 sub deactivate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname, $cache) = @_;
 
-    my $stays = "volume '$storeid:$volname' stays active on this node";
+    my $stays = "if volume '$storeid:$volname' is active on this node, it stays active";
     my $path = recorded($class, $scfg, $volname, $snapname) // return 1;
     if (!eval { Trinas::Volume::serving($scfg, $LIMIT->{release} - $LIMIT->{check}) }) {
         warn "$stays: $@";
@@ -409,7 +417,9 @@ sub free_image {
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
         before_unlink($class, $scfg, $volname, "cannot remove volume '$storeid:$volname'");
         Trinas::Snapshots::forget($class, $scfg, $volname);
-        return (without_chattr(sub { $class->SUPER::free_image($storeid, $scfg, $volname, $is_base, $format) }), undef);
+        my $free = sub { $class->SUPER::free_image($storeid, $scfg, $volname, $is_base, $format) };
+        my $path = Trinas::Volume::path_of($class, $scfg, $volname);
+        return (Trinas::TaskLog::tell_of_trash($scfg, "$storeid:$volname", $path, sub { without_chattr($free) }), undef);
     });
 }
 

@@ -71,7 +71,8 @@ sub DESTROY {
 # use_it makes the plugin ask this agent.
 sub use_it { my ($self) = @_; $Trinas::Agent::SOCKET = $self->{socket}; return $self }
 
-# asked gives the requests so far as "METHOD PATH BODY", without the volume, and forgets them.
+# asked gives the requests so far as "METHOD PATH BODY", without the volume, and forgets them. It leaves out
+# those for the task's log, which concern no single volume.
 sub asked {
     my ($self) = @_;
     open(my $fh, '<', $self->{log}) or return [];
@@ -79,7 +80,7 @@ sub asked {
     close($fh);
     unlink($self->{log});
     chomp(@lines);
-    return \@lines;
+    return [grep { !m!\AGET /v1/! } @lines];
 }
 
 sub serve {

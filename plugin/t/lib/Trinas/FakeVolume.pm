@@ -18,6 +18,7 @@ sub answers {
     my $snaps = {}; # by image, then by name
     return sub {
         my ($method, $url, $body) = @_;
+        return (200, []) if $url =~ m!\A/v1/(?:trash|volumes)(?:\?|\z)!;
         my ($what, $query) = $url =~ m!\A/v1/volumes/[^/]+/([^?]*)\??(.*)\z!;
         my ($path) = $query =~ m/\bpath=([^&]*)/ ? $1 =~ s/%(..)/chr(hex($1))/ger : $body->{path} // ($body->{paths} // [])->[0];
         my $file = "$root/" . ($path // '');

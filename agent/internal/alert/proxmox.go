@@ -1,0 +1,92 @@
+package alert
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+
+	"trinas/replica"
+)
+
+// This file hands alerts to Proxmox, through plugin/Trinas/Notify.pm.
+
+const (
+	// proxmoxTimeout leaves half of sendTimeout for the mail that follows a failure.
+	proxmoxTimeout = sendTimeout / 2
+
+	proxmoxTarget = "Proxmox's notifications"
+	templateDir   = "usr/share/pve-manager/templates/default"
+)
+
+// Proxmox is the root directory of a host that may run Proxmox VE. "" stands for none.
+type Proxmox string
+
+func (p Proxmox) path(name string) string { return filepath.Join(string(p), name) }
+
+func (p Proxmox) has(name string) bool {
+	_, err := os.Stat(p.path(name))
+	return p != "" && err == nil
+}
+
+var (
+	rootAlias   = regexp.MustCompile(`(?im)^root\s*:`)
+	mailForward = regexp.MustCompile(`^\s*"?\|\S*/proxmox-mail-forward"?\s*$`)
+)
+
+// takesRootMail reports whether a notification can replace a mail to root: Proxmox has our template, and it
+// is the only recipient of root's mail.
+func (p Proxmox) takesRootMail() bool {
+	if !p.has(templateDir+"/test-subject.txt.hbs") || !p.has(templateDir+"/trinas-subject.txt.hbs") {
+		return false
+	}
+	// A missing file forwards nothing.
+	aliases, _ := os.ReadFile(p.path("etc/aliases"))
+	forward, _ := os.ReadFile(p.path("root/.forward"))
+	return !rootAlias.Match(aliases) && mailForward.Match(forward)
+}
+
+// notify sends a message as a notification. A test is a warning, so that it passes the matchers for real alerts.
+func (p Proxmox) notify(ctx context.Context, m Message) error {
+	severity := "info"
+	switch {
+	case m.Test || m.Verdict == replica.Warning:
+		severity = "warning"
+	case m.Verdict == replica.Critical:
+		severity = "error"
+	}
+	return p.call(ctx, "notify", map[string]string{"severity": severity, "subject": m.subject(), "body": m.body()})
+}
+
+// record adds the changes to the cluster log, if this is a node of Proxmox.
+func (p Proxmox) record(ctx context.Context, changes []Change) error {
+	if !p.has("usr/share/perl5/PVE/Cluster.pm") {
+		return nil
+	}
+	var entries []map[string]string
+	for _, c := range changes {
+		priority, line := "warning", fmt.Sprintf("%s: %s; next: %s", c.Severity, c.Text, c.Next)
+		if c.Ended {
+			priority, line = "info", "no longer reported: "+c.Text
+		} else if c.Severity == replica.Critical {
+			priority = "err"
+		}
+		entries = append(entries, map[string]string{"priority": priority, "text": oneLine("trinas: "+line, maxLineBytes)})
+	}
+	return p.call(ctx, "write_log", entries)
+}
+
+// call runs a function of Trinas::Notify.
+func (p Proxmox) call(ctx context.Context, function string, input any) error {
+	raw, err := json.Marshal(input)
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(p.path("usr/bin/perl"), "-MTrinas::Notify", "-e", "Trinas::Notify::"+function+"()")
+	cmd.Stdin = bytes.NewReader(raw)
+	return run(ctx, cmd, proxmoxTimeout)
+}

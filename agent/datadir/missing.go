@@ -75,12 +75,14 @@ func look(root, dir string, mayMake bool) error {
 }
 
 // foreign finds what somebody else owns in dir and this process may not write to, as after a copy that has not kept owners. Root's
-// entries do not count, such as lost+found: those of trinas are given to the agent's user before it looks.
+// entries do not count: those of trinas are given to the agent's user before it looks. Nor does lost+found, whoever owns it.
 func foreign(dir string) error {
 	paths := []string{target(dir)}
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
-		paths = append(paths, filepath.Join(dir, e.Name()))
+		if e.Name() != "lost+found" {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
 	}
 	us := os.Getuid()
 	for i, path := range paths {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,7 +53,7 @@ Settings in trinas.toml were on the system disk: set them again first.`,
 			return nil, cobra.ShellCompDirectiveFilterDirs
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, err := config.Load(configPath, !cmd.Flags().Changed("config"))
+			cfg, err := loadValid(configPath, !cmd.Flags().Changed("config"))
 			if err != nil {
 				return err
 			}
@@ -147,12 +148,15 @@ func (c *cli) awaitResumed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
 	defer cancel()
 	const poolTries = 10 // the agent attaches a pool within a second
-	for tries := 0; ; {
+	const dataDirTimeout = 30 * time.Second
+	for tries, began := 0, time.Now(); ; {
 		st, err := c.client().Status(ctx)
 		switch {
 		case err != nil:
 		case st.Agent.Removed != "":
 			return fmt.Errorf("%s: %s", st.Agent.Removed, st.Agent.Next)
+		case st.Status == nil && time.Since(began) > dataDirTimeout && !slices.Contains([]string{control.Waiting, "starting"}, st.Agent.State):
+			return fmt.Errorf("the data directory is recorded, but the agent cannot use it yet, and is %s", st.Agent.State)
 		case st.Status != nil && st.Agent.State == control.Running:
 			if tries++; missingDisks(st) == nil || tries > poolTries {
 				return missingDisks(st)

@@ -11,15 +11,15 @@ import (
 
 // Goal: each lasting risk becomes one problem, and a sound host has none.
 func TestProblems(t *testing.T) {
-	const mount = "36 25 0:40 / /mnt/pve/vms rw - nfs 127.0.0.1:/vms rw,vers=3,%s,port=2049,addr=127.0.0.1\n"
+	const mount = "127.0.0.1:/vms /mnt/pve/vms nfs rw,vers=3,%s 0 0\n"
 	for _, risky := range []bool{false, true} {
 		s := subject()
 		s.Member, s.AgentVersion, s.Limits.TableBytes = &replica.Membership{Node: "n1"}, "1.0", 100
 		s.Probe = &replica.Probe{Peers: []replica.PeerProbe{{Version: "1.0"}, {Error: "unreachable"}}}
-		files := map[string]string{"proc/self/mountinfo": fmt.Sprintf(mount, "hard"), "etc/systemd/system/multi-user.target.wants/trinas.service": "-> /nowhere"}
+		files := map[string]string{"proc/self/mounts": fmt.Sprintf(mount, "hard"), "etc/systemd/system/multi-user.target.wants/trinas.service": "-> /nowhere"}
 		var want []string
 		if s.Config.Raft.ConfirmReads = !risky; risky {
-			files = map[string]string{"proc/self/mountinfo": fmt.Sprintf(mount, "soft")}
+			files = map[string]string{"proc/self/mounts": fmt.Sprintf(mount, "soft")}
 			s.TableBytes, s.Probe.Peers[0].Version = 80, "0.9"
 			want = []string{"unit-disabled", "mount-soft", "metadata-near-full", "reads-unconfirmed", "versions-differ"}
 		}

@@ -376,7 +376,7 @@ func TestMonitor_Undelivered(t *testing.T) {
 			t.Fatalf("%q report the lost alert", reporting())
 		}
 		c.set("a b c", func(n *testNode) { n.sendErr = nil })
-		if c.node("a").monitor.Test(t.Context()); reporting() != "bc" {
+		if c.node("a").monitor.Test(c.t.Context()); reporting() != "bc" {
 			t.Errorf("after a test on a, %q report it", reporting())
 		}
 		c.setFault("a", "")

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,6 +14,8 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/datadir"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/problem"
+	"trinas/replica"
 )
 
 func testOptions(c config.Config) Options {
@@ -78,6 +81,24 @@ func TestDaemon_FurtherAddress(t *testing.T) {
 	}
 	agenttest.WaitFor(t, client, "both addresses", func(st control.Status) bool {
 		return len(strings.Split(st.Agent.NFS, ",")) == 2 && strings.HasPrefix(st.Agent.NFS, c.NFS.Listen[0])
+	})
+}
+
+// Goal: health names a configured port that another program has.
+func TestDaemon_PortNotServed(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer taken.Close()
+	c := agenttest.Config(t)
+	c.Metrics.Listen = taken.Addr().String()
+	client, _ := startAgent(t, c)
+	agenttest.WaitFor(t, client, "waiting", agenttest.InState(control.Waiting))
+	_, err = client.Init(t.Context(), "home", "")
+	must(t, err)
+	agenttest.WaitFor(t, client, "the problem", func(st control.Status) bool {
+		return st.Status != nil && slices.ContainsFunc(st.Health.Problems, func(p replica.Problem) bool {
+			return problem.PortNotServed.Matches(p) && strings.Contains(p.Text, "metrics.listen")
+		})
 	})
 }
 

@@ -162,3 +162,15 @@ func TestWatcher(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a peer.advertise that was copied from another node is a fault. One behind NAT is not.
+func TestCheckIdentity_Advertise(t *testing.T) {
+	member := replica.Membership{ID: 2, Node: "n2", Members: []replica.Member{
+		{ID: 1, Name: "n1", Address: "203.0.113.1:7370"}, {ID: 2, Name: "n2", Address: "203.0.113.2:7370"}}}
+	for address, isFault := range map[string]bool{"203.0.113.1:7370": true, "203.0.113.2:7370": false, "203.0.113.9:7370": false, "": false} {
+		c := config.Default()
+		if c.Peer.Advertise = address; (checkIdentity(c, member) != nil) != isFault {
+			t.Errorf("%q: %+v", address, checkIdentity(c, member))
+		}
+	}
+}

@@ -23,6 +23,7 @@ func secretLines() []string {
 		"mount -o user=a,pass=5ec2e7",
 		`cipassword="a 5ec2e7"`,
 		"API_KEY=5ec2e7",
+		"override.conf:2: Invalid environment assignment, ignoring: 5ec2e7",
 		"Authorization: Bearer 5ec2e7",
 		"Kernel command line: netroot=iscsi:me:5ec2e7@192.0.2.9",
 		"qm start: kvm: -object secret,id=a,data=5ec2e7: invalid",

@@ -9,6 +9,10 @@ set -e
 cd "$(dirname "$0")"
 install -m 755 pmxcfs /usr/bin/
 install -m 755 ha-manager crm-round /usr/sbin/
+# The machines stand for real servers, also on a host that is virtual.
+# shellcheck disable=SC2016 # the new script expands them
+printf '%s\n' '#!/bin/sh' '[ "$*" != --vm ] || { echo none; exit 1; }' 'exec /usr/bin/systemd-detect-virt "$@"' >/usr/local/bin/systemd-detect-virt
+chmod 755 /usr/local/bin/systemd-detect-virt
 install -m 644 units/* /etc/systemd/system/
 mkdir -p /var/lib/pve-cluster
 cp -r etc-pve/. /var/lib/pve-cluster/

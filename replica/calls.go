@@ -39,6 +39,8 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case call.ProbeDisks:
 		n.probeDisks(ctx)
 		return reply, nil
+	case call.Shutdown:
+		return n.answerShutdown(reply)
 	case call.State:
 		return n.answerState(ctx, req, reply)
 	case call.Certify:

@@ -13,6 +13,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/status"
+	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
@@ -132,6 +133,9 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 	switch {
 	case n.IsWitness():
 		s.CutOff, s.Reason = true, ErrWitness.Error()
+	case r.lacksDisks:
+		s.CutOff, s.DisksMissing = r.cutOff, true
+		s.Reason = fmt.Sprintf("volume %q has no majority without the data disks of %s", v.Name, text.List(n.cluster.NodeNames(r.diskless), "and"))
 	case !r.majority:
 		s.CutOff = r.cutOff
 		s.Reason = fmt.Sprintf("this node reaches %s of the %d nodes that keep volume %q (%s), and %d are needed",
@@ -146,6 +150,23 @@ func (n *Node) checkService(s *Service, v *cluster.Volume) {
 		}
 	}
 }
+
+// CutOffError returns the error for a Service that is CutOff. It matches ErrCutOff, and ErrDisksMissing if that is
+// the cause.
+func CutOffError(s Service) error {
+	if s.DisksMissing {
+		return fmt.Errorf("%w: %s", ErrDisksMissing, s.Reason)
+	}
+	return fmt.Errorf("%w: %s", ErrCutOff, s.Reason)
+}
+
+// ErrDisksMissing is the kind of ErrCutOff in which the nodes reach each other, but run without their data disks.
+var ErrDisksMissing error = disksMissing{}
+
+type disksMissing struct{}
+
+func (disksMissing) Error() string { return "disks are missing" }
+func (disksMissing) Unwrap() error { return ErrCutOff }
 
 func orNobody(names []string) string {
 	if len(names) == 0 {
@@ -198,7 +219,7 @@ func (n *Node) watchCutOff(ctx context.Context, volumeName string, cancel contex
 		if v := state.Volume(volumeName); v != nil {
 			var s Service
 			if n.checkService(&s, v); s.CutOff {
-				cancel(fmt.Errorf("%w: %s", ErrCutOff, s.Reason))
+				cancel(CutOffError(s))
 				return
 			}
 		}

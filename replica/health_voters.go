@@ -50,8 +50,10 @@ func (n *Node) reportOnGroup(s *cluster.State, id uint64) (best status.GroupRepo
 // reach describes which voters of a group this node is connected to.
 type reach struct {
 	voters, reached []uint64
-	majority        bool // reached is a majority
-	cutOff          bool // reached has been no majority for cutOffTime
+	diskless        []uint64 // the voters that run without their data disks
+	majority        bool     // reached is a majority
+	cutOff          bool     // reached has been no majority for cutOffTime
+	lacksDisks      bool     // it would be one with diskless
 }
 
 // reachOf returns this node's reach in a group. The node itself counts unless its replica of the
@@ -63,7 +65,9 @@ func (n *Node) reachOf(id uint64) reach {
 	var recently []uint64 // not connected, but for less than cutOffTime
 	for _, node := range r.voters {
 		switch {
-		case n.isDiskless(node), node == n.id && id != cluster.Group && n.replicas.Get(id) == nil:
+		case n.isDiskless(node):
+			r.diskless = append(r.diskless, node)
+		case node == n.id && id != cluster.Group && n.replicas.Get(id) == nil:
 		case node == n.id || n.net.Connected(node):
 			r.reached = append(r.reached, node)
 		case n.peers.Absence(node) < cutOffTime:
@@ -71,6 +75,7 @@ func (n *Node) reachOf(id uint64) reach {
 		}
 	}
 	r.majority = voters.HasMajority(r.reached)
+	r.lacksDisks = !r.majority && voters.HasMajority(slices.Concat(r.reached, r.diskless))
 	r.cutOff = len(r.voters) > 0 && !voters.HasMajority(append(recently, r.reached...))
 	return r
 }

@@ -46,7 +46,7 @@ type stateTold struct {
 // witnessMay reports whether a witness is allowed to make a call of the given kind.
 func witnessMay(kind byte) bool {
 	switch kind {
-	case call.Status, call.ProbeDisks, call.Probe, call.Recall, call.Incarnation, call.Loss, call.Address, call.State, call.Certify:
+	case call.Status, call.ProbeDisks, call.Shutdown, call.Probe, call.Recall, call.Incarnation, call.Loss, call.Address, call.State, call.Certify:
 		return true
 	}
 	return false

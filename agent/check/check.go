@@ -90,6 +90,7 @@ func probes(witness bool) (all []probe) {
 		{configurationCheck, checkConfiguration, checkConfiguration},
 		{marginCheck, checkMargin, checkMargin},
 		{unitCheck, checkUnit, checkUnit},
+		{unitCheck, checkOrder, checkOrder},
 		{versionsCheck, checkVersions, checkVersions},
 		{portsCheck, checkPorts, checkPorts},
 		{fileSystemCheck, checkFileSystem, nil},

@@ -65,6 +65,10 @@ type Control struct {
 // Node is the table [node].
 type Node struct {
 	Name string `toml:"name"` // "": the host's name up to the first dot
+	// StartupWait is how long guests wait for their storage at a boot. ShutdownWait is how long a shutdown waits for
+	// other nodes' guests.
+	StartupWait  Duration `toml:"startup_wait"`
+	ShutdownWait Duration `toml:"shutdown_wait"`
 
 	Given bool `toml:"-"` // set by Validate: the name was configured, not found out
 }
@@ -217,6 +221,7 @@ func Default() Config {
 		StateDir:   "/var/lib/trinas-state",
 		LogLevel:   "info",
 		Control:    Control{Socket: Socket},
+		Node:       Node{StartupWait: Duration(10 * time.Minute), ShutdownWait: Duration(5 * time.Minute)},
 		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Fallback: &[]string{FallbackCorosync}},
 		NFS:        NFS{Listen: Addresses{"127.0.0.1:2049"}, PrivilegedPorts: true, Portmap: PortmapAuto, MaxConnections: 2048},
 		NBD:        NBD{Socket: "/run/trinas-nbd.sock"},

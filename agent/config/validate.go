@@ -53,6 +53,8 @@ func (c *Config) Validate() error {
 		c.fallback(),
 		c.nfsListen(),
 		oneOf("nfs.portmap", c.NFS.Portmap, PortmapAuto, PortmapOff),
+		inRange("node.startup_wait", c.Node.StartupWait, 0, Duration(24*time.Hour)),
+		inRange("node.shutdown_wait", c.Node.ShutdownWait, 0, Duration(20*time.Minute)), // systemd powers off after 30
 		inRange("nfs.max_connections", c.NFS.MaxConnections, 1, 65536),
 		c.nbdSocket(),
 		autoOr("log.limit", c.Log.Limit, 256*MiB, TiB),

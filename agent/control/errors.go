@@ -152,6 +152,9 @@ func classify(err error) (int, *Error) {
 	case errors.Is(err, ErrNoDisks):
 		e.Hint = "the image can still be used as a file of the mounted volume"
 		return http.StatusNotImplemented, e
+	case errors.Is(err, replica.ErrDisksMissing):
+		e.Hint = "unlock or mount them, and the volume returns automatically; trinas health says what is wrong with each"
+		return http.StatusServiceUnavailable, e
 	case errors.Is(err, replica.ErrCutOff):
 		e.Hint = "see trinas status and the network between the nodes; the others may be serving it"
 		return http.StatusServiceUnavailable, e

@@ -103,7 +103,7 @@ func eachImage(c Cluster, r request, in imageRequest, change func(ctx context.Co
 		case err != nil:
 			return err
 		case service.CutOff:
-			return fmt.Errorf("image %s: %w: %s", in.Path, replica.ErrCutOff, service.Reason)
+			return fmt.Errorf("image %s: %w", in.Path, replica.CutOffError(service))
 		}
 		if paths, err = image.Chain(ctx, c, service.ID, string(in.Path)); err != nil {
 			return err

@@ -39,7 +39,7 @@ func agentEvents() []Event {
 		{
 			Name: "agent-not-serving", ID: "48c39c9dd07444b5b669b8f07d3bf07f", Level: slog.LevelWarn,
 			Text: "The agent reports ready although it does not serve yet",
-			Meaning: "It has waited two minutes for the other nodes, for the reason given, and now lets the " +
+			Meaning: "It has waited for the other nodes or for disks, for the reason given, and now lets the " +
 				"boot continue. Requests wait until a majority of the nodes is up.",
 			Next: "Check that the other nodes are up: trinas status.",
 		},

@@ -225,9 +225,19 @@ func (c *Cluster) Kill(id uint64) {
 
 // Restart stops a node as its unit does and starts it again. On a disk that fails it may stay down.
 func (c *Cluster) Restart(id uint64) {
+	if !c.stop(id) {
+		return
+	}
+	if err := c.open(id); err != nil && !errors.As(err, new(*replica.RemovedError)) && !c.nodes[id-1].trouble.fails() {
+		c.t.Fatalf("start node %d again: %v", id, err)
+	}
+}
+
+// stop ends a node as its agent does when it is asked to. It reports whether the node was running.
+func (c *Cluster) stop(id uint64) bool {
 	n := c.Node(id)
 	if n == nil {
-		return
+		return false
 	}
 	c.Resume(id) // it could not end otherwise
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -235,9 +245,18 @@ func (c *Cluster) Restart(id uint64) {
 	_ = n.HandOver(ctx) // an error: nobody is there to take over
 	c.setNode(id, nil)
 	n.Close()
-	if err := c.open(id); err != nil && !errors.As(err, new(*replica.RemovedError)) && !c.nodes[id-1].trouble.fails() {
-		c.t.Fatalf("start node %d again: %v", id, err)
+	return true
+}
+
+// shutDown ends a node as its host's shutdown does. It returns how long the node has waited for other nodes' guests.
+func (c *Cluster) shutDown(id uint64, limit time.Duration) (waited time.Duration) {
+	began := time.Now()
+	for n := c.Node(id); n != nil && len(n.AnnounceShutdown(context.Background())) > 0 && time.Since(began) < limit; {
+		time.Sleep(500 * time.Millisecond)
 	}
+	waited = time.Since(began)
+	c.stop(id)
+	return waited
 }
 
 // Pause makes a node stand still, as SIGSTOP does: its disk and its messages wait until Resume. (Its

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"trinas/replica"
@@ -20,6 +21,8 @@ func (m *mixed) faults() []action {
 		{"outage", 3, func() { shortOutage(m.anyNode()) }},
 		{"outage-of-two", 1, func() { shortOutage(m.othersThan(m.fault.node("except", m.size))[:2]...) }},
 		{"outage-of-all", 2, func() { m.awaitMerge(); shortOutage(nodesUpTo(m.size)...) }},
+		{"shutdown", 2, func() { m.shutDown(m.anyNode()) }},
+		{"shutdown-of-all", 2, func() { m.shutDown(nodesUpTo(m.size)...) }},
 		{"long-outage", 7, func() { m.longOutage(m.dataNode("node")) }},
 		{"bad-network", 1, func() { m.badNetwork(m.anyNode()) }},
 		{"hand-over-with-backlog", 3, func() { m.handOverWithBacklog(m.dataNode("to")) }},
@@ -149,6 +152,25 @@ func (m *mixed) rejoin(id uint64) {
 func (m *mixed) outage(length time.Duration, ids ...uint64) {
 	m.stop(ids...)
 	time.Sleep(length)
+	m.start(ids...)
+}
+
+// shutDown shuts hosts down in order, up to a second apart, and starts them again.
+func (m *mixed) shutDown(ids ...uint64) {
+	m.tell("nodes %d shut down", ids)
+	var stopping sync.WaitGroup
+	for _, id := range ids {
+		after := m.fault.duration(fmt.Sprint("after-", id), 0, time.Second)
+		stopping.Go(func() {
+			time.Sleep(after)
+			m.dying[id-1].Store(true)
+			m.c.shutDown(id, 3*time.Second)
+			m.dying[id-1].Store(false)
+			m.watch.stopped(id)
+		})
+	}
+	stopping.Wait()
+	m.pause("off", 2*time.Second)
 	m.start(ids...)
 }
 

@@ -38,12 +38,12 @@ func (t *trial) run(ctx context.Context) error {
 		{"set-up", t.setUp}, {"data directory", t.dataDir},
 		{"sandbox", t.sandbox}, {"root's agent", t.rootAgent}, {"journal", t.journal}, {"report", t.report}, {"upgrade", t.upgrade}, {"stop", t.stop}, {"alerts", t.alerts}, {"refused", t.refused}, {"next start", t.nextStart}, {"remove", t.remove},
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"pools", t.pools}, {"data", t.data}, {"full disk", t.full},
-		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"join", t.join},
+		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"downgrade", t.downgrade}, {"join", t.join},
 		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot}, {nextStartFromRootPart, t.nextStartFromRoot},
-		{previousReleasePart, t.previousRelease},
+		{previousReleasePart, t.previousRelease}, {powerPart, t.power},
 	} {
-		needsOlderRelease := slices.Contains([]string{fromRootPart, nextStartFromRootPart, previousReleasePart}, part.name)
-		if (t.parts != "" || needsOlderRelease) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
+		hasOwnRun := slices.Contains([]string{fromRootPart, nextStartFromRootPart, previousReleasePart, powerPart}, part.name)
+		if (t.parts != "" || hasOwnRun) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
 			continue
 		}
 		if err := part.run(ctx); err != nil {

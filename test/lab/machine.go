@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -93,7 +94,7 @@ func OpenMachines(ctx context.Context, dir, tree, shown string, names []string) 
 		}
 	}
 	for _, m := range ms.List {
-		if err := m.awaitBoot(ctx); err != nil {
+		if err := m.AwaitBoot(ctx); err != nil {
 			return nil, errors.Join(err, ms.Close(), os.RemoveAll(dir))
 		}
 	}
@@ -114,8 +115,26 @@ func (ms *Machines) Close() error {
 
 // Reboot has machines shut down and boot again, all at once, as an admin does.
 func (ms *Machines) Reboot(ctx context.Context, machines []*Machine) error {
+	if err := ms.PowerOff(ctx, machines...); err != nil {
+		return err
+	}
 	for _, m := range machines {
-		if _, err := m.Run(ctx, "systemctl", "reboot"); err != nil {
+		if err := ms.PowerOn(ctx, m); err != nil {
+			return err
+		}
+	}
+	for _, m := range machines {
+		if err := m.AwaitBoot(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// PowerOff has machines shut down at once, and waits until they are off.
+func (ms *Machines) PowerOff(ctx context.Context, machines ...*Machine) error {
+	for _, m := range machines {
+		if _, err := m.Run(ctx, "systemctl", "poweroff"); err != nil {
 			return err
 		}
 	}
@@ -130,16 +149,16 @@ func (ms *Machines) Reboot(ctx context.Context, machines []*Machine) error {
 		}
 		m.leader = 0
 		removeControlGroup(m.NS) // one with groups inside takes no process
-		if err := m.start(ctx, ms.tree, ms.shown); err != nil {
-			return err
-		}
-	}
-	for _, m := range machines {
-		if err := m.awaitBoot(ctx); err != nil {
-			return err
-		}
 	}
 	return nil
+}
+
+// PowerOn starts a machine that is off. It returns once commands can be run on it.
+func (ms *Machines) PowerOn(ctx context.Context, m *Machine) error {
+	if err := m.start(ctx, ms.tree, ms.shown); err != nil {
+		return err
+	}
+	return m.awaitState(ctx, "starting", "running")
 }
 
 // Cut pulls a machine's cable: it reaches nobody, and what it sends is lost.
@@ -192,8 +211,11 @@ func (m *Machine) start(ctx context.Context, tree, shown string) error {
 	return nil
 }
 
-// awaitBoot waits until the machine's systemd has started everything.
-func (m *Machine) awaitBoot(ctx context.Context) error {
+// AwaitBoot waits until the machine's systemd has started everything.
+func (m *Machine) AwaitBoot(ctx context.Context) error { return m.awaitState(ctx, "running") }
+
+// awaitState waits until systemctl is-system-running prints one of the states.
+func (m *Machine) awaitState(ctx context.Context, states ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
 	return m.Await(ctx, "the end of its boot", func() error {
@@ -204,7 +226,7 @@ func (m *Machine) awaitBoot(ctx context.Context) error {
 			return errors.New("no process yet")
 		}
 		state, err := m.Run(ctx, "systemctl", "is-system-running")
-		if strings.TrimSpace(string(state)) == "running" {
+		if slices.Contains(states, strings.TrimSpace(string(state))) {
 			return nil
 		}
 		return fmt.Errorf("systemd is not up: %w", err)

@@ -93,7 +93,7 @@ func (c *cli) addCommands(root *cobra.Command) {
 	root.SetCompletionCommandGroupID("program")
 
 	// These are hidden. The units and the package's scripts run them.
-	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand())
+	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand(), c.awaitStorageCommand(), c.awaitGuestsCommand())
 }
 
 // help is what a command does that only has others under it; its Args refuse unknown ones.

@@ -3,7 +3,6 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
-	"trinas/agent/config"
 	"trinas/agent/internal/term"
 	"trinas/agent/mounts"
 	"trinas/replica/text"
@@ -17,15 +16,11 @@ func (c *cli) mountedCommand() *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := config.Load(config.Path, true)
-			if err != nil {
-				cfg = config.Default() // at a shutdown it is too late to repair it
-			}
 			all, err := mounts.Read("/")
 			if err != nil {
 				return err
 			}
-			return c.print(term.Show(ownMounts(all, cfg.NFS.Listen), mountedText))
+			return c.print(term.Show(ownMounts(all, configForUnit().NFS.Listen), mountedText))
 		},
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"trinas/agent/internal/ask"
 	"trinas/agent/internal/imageusers"
 	"trinas/agent/internal/monitor"
+	"trinas/agent/internal/power"
 	"trinas/agent/internal/preflight"
 	"trinas/agent/internal/report"
 	"trinas/agent/internal/space"
@@ -79,6 +80,8 @@ type daemon struct {
 	haRules     ha.Watcher
 	hungGuests  ha.HungGuests
 	nextStart   preflight.Watcher
+	stayedOff   power.StayedOff
+	released    atomic.Bool // no disk is still active here from an earlier boot
 	risks       atomic.Pointer[[]replica.Problem]
 	stopBesides context.CancelFunc
 	// entering is held by Init and Join, so that only one of them makes the identity.

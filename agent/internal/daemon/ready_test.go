@@ -12,6 +12,8 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/problem"
+	"trinas/replica"
 )
 
 // Goal: an agent that starts does not say READY to systemd while its cluster has no majority, although it answers
@@ -84,5 +86,20 @@ func TestDaemon_ReadyWhenServing(t *testing.T) {
 		if !ready(20 * time.Second) {
 			t.Fatal("no READY of each, and two of three nodes are there")
 		}
+	}
+}
+
+// Goal: a lone node of Proxmox lets logins continue soon. Elsewhere, and while the nodes only lack disks, READY waits.
+// It outlasts an election's wait.
+func TestReadyLimit(t *testing.T) {
+	st := replica.Status{Nodes: []replica.NodeStatus{{Connected: true}, {}, {}}}
+	if onProxmox, elsewhere := readyLimit(st, true), readyLimit(st, false); onProxmox != aloneWait || elsewhere != readyWait {
+		t.Errorf("a lone node waits for %s on Proxmox, and for %s elsewhere", onProxmox, elsewhere)
+	}
+	if st.Nodes[1].Connected = true; readyLimit(st, true) != readyWait {
+		t.Errorf("a majority waits for %s", readyLimit(st, true))
+	}
+	if st.Health.Problems = []replica.Problem{{Check: problem.ElectionWaits.Name}}; readyLimit(st, true) <= electionWait {
+		t.Errorf("an election is awaited for %s", readyLimit(st, true))
 	}
 }

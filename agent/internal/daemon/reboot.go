@@ -31,6 +31,7 @@ func (d *daemon) releaseAfterBoot(ctx context.Context, s *services, unused bool)
 	} else if awaitService(ctx, s.node) {
 		s.guarded.ReleaseStale(ctx, guestDisk.MatchString)
 	}
+	d.released.Store(ctx.Err() == nil)
 	if now != nil && !bytes.Equal(now, earlier) && ctx.Err() == nil {
 		if err := disk.ReplaceFile(d.stateDisk(), BootFile, now); err != nil {
 			d.log.Debug("cannot record this boot", "err", err) // health reports the state directory

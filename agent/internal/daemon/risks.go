@@ -6,18 +6,19 @@ import (
 	"time"
 
 	"trinas/agent/check"
+	"trinas/agent/internal/power"
 	"trinas/agent/internal/problem"
 	"trinas/replica"
 )
 
 const (
-	risksEvery = 30 * time.Second
+	risksEvery = 10 * time.Second
 	// versionsGrace lets an upgrade of one node after the other take a weekend.
 	versionsGrace = 3 * 24 * time.Hour
 )
 
-// watchRisks has health report the lasting risks that trinas check finds, until ctx ends. They concern a host
-// that runs the agent as a service, so nothing happens outside the unit.
+// watchRisks has health report the lasting risks that trinas check finds, and the guests that stayed off at the
+// boot, until ctx ends. They concern a host that runs the agent as a service, so nothing happens outside the unit.
 func (d *daemon) watchRisks(ctx context.Context, node *replica.Node) {
 	if _, inUnit := dataHelper(); !inUnit {
 		return
@@ -38,6 +39,11 @@ func (d *daemon) watchRisks(ctx context.Context, node *replica.Node) {
 			found = slices.DeleteFunc(found, problem.VersionsDiffer.Matches)
 		}
 		d.risks.Store(&found)
+		var state power.ImageState
+		if d.released.Load() {
+			state = node.ImageState
+		}
+		d.stayedOff.Update(ctx, power.StayedOffFile, state)
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -12,6 +12,7 @@ import (
 	"trinas/agent/internal/mirror"
 	"trinas/agent/internal/monitor"
 	"trinas/agent/internal/netcheck"
+	"trinas/agent/internal/power"
 	"trinas/agent/internal/space"
 	"trinas/replica"
 )
@@ -26,6 +27,7 @@ func (d *daemon) newHandlers() ask.Handlers {
 	mirror.Register(handlers, service(d, func(s *services) *mirror.Service { return s.mirrors }))
 	monitor.Register(handlers, d.loadMonitor)
 	netcheck.Register(handlers, node)
+	power.Register(handlers, node)
 	space.Register(handlers, node)
 	d.reporter.Register(handlers)
 	eventsTopic.Handle(handlers, d.answerEvents)

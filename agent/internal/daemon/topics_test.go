@@ -25,7 +25,7 @@ func TestTopics_BeforeStart(t *testing.T) {
 	const alertsStarting = "the agent is starting: try again in a few seconds"
 	noNode := replica.ErrNoIdentity.Error()
 	want := map[string]string{
-		"active-images": noNode, "image-users": noNode, "measure-links": noNode, "mirror": noNode, "rebuild": noNode, "space": noNode,
+		"active-images": noNode, "image-users": noNode, "measure-links": noNode, "mirror": noNode, "rebuild": noNode, "shutdown": noNode, "space": noNode,
 		"alert-check": alertsStarting, "alert-exchange": alertsStarting, "alert-test": alertsStarting,
 		"drill": "the agent is starting or stopping", "events": "null", "top": "{}", "report": "its files",
 	}

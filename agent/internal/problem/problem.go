@@ -41,8 +41,9 @@ func ofNode(name string) Kind {
 
 // The node's kinds that the agent uses too.
 var (
-	ClockOff   = ofNode("clock")
-	NoMajority = ofNode("no-majority")
+	ClockOff      = ofNode("clock")
+	ElectionWaits = ofNode("election-waits")
+	NoMajority    = ofNode("no-majority")
 )
 
 // The agent.
@@ -85,10 +86,12 @@ var (
 		Meaning: "A node is a virtual machine without raft.confirm_reads, so it may serve old data after a pause."})
 )
 
-// Proxmox HA.
+// Proxmox's guests.
 var (
 	GuestsHang = declare(Kind{Name: "guests-hang", Severity: replica.Critical,
 		Meaning: "Guests run on a node that is online in Proxmox, while its agent is unreachable."})
+	GuestsStayedOff = declare(Kind{Name: "guests-stayed-off", Severity: replica.Warning,
+		Meaning: "Guests have not started after a boot, because their volumes were not served within node.startup_wait."})
 	HANodeWithoutStorage = declare(Kind{Name: "ha-node-without-storage", Severity: replica.Warning,
 		Meaning: "HA may place guests on a node that lacks their storage."})
 )

@@ -21,7 +21,8 @@ const maxOutputBytes = 32 << 20
 // units are the systemd units whose state and journal the report has. The units for alerts and restore
 // tests are not among them: they log what other programs print, and lines of guests' configurations.
 func units() []string {
-	return []string{"trinas.service", "trinas.socket", "trinas-data.service", "trinas-pve.service", "trinas-unmount.service"}
+	return []string{"trinas.service", "trinas.socket", "trinas-data.service", "trinas-pve.service", "trinas-unmount.service",
+		"trinas-startup.service", "trinas-shutdown.service"}
 }
 
 // HostSources returns the files that the command reads on its own node, without the agent.

@@ -30,6 +30,7 @@ const (
 	Closest     = 23              // images
 	Hold        = 25              // images
 	ProbeDisks  = 26              // replica/health_oktostop.go
+	Shutdown    = 27              // replica/health_shutdown.go
 )
 
 // IsRemote reports whether err is the other node's reply to a call, and not a network failure.

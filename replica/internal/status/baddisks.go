@@ -178,7 +178,7 @@ func CanSpare(st *Status, id volume.ID, node uint64) bool {
 // BlockedVolumes returns the volumes that have no primary, or no majority that can store a write.
 func BlockedVolumes(st *Status) (ids []volume.ID) {
 	for i := range st.Volumes {
-		if v := &st.Volumes[i]; v.Primary == "" || st.tally(v, 0).spare < 0 {
+		if v := &st.Volumes[i]; v.Primary == "" || st.tally(v).spare < 0 {
 			ids = append(ids, v.ID)
 		}
 	}

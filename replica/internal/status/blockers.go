@@ -69,7 +69,7 @@ func CheckSwitch(st *Status, id volume.ID, node uint64) error {
 	v := st.volume(id)
 	without := st.tally(v, node)
 	undamaged := slices.DeleteFunc(without.current, func(id uint64) bool { return st.damageOf(v, st.nodeByID(id)) != "" })
-	if st.tally(v, 0).spare < 0 && without.voters.Spare(undamaged, st.brokenLinks) >= 0 {
+	if st.tally(v).spare < 0 && without.voters.Spare(undamaged, st.brokenLinks) >= 0 {
 		return nil
 	}
 	for _, b := range StopBlockers(st, node) {
@@ -78,4 +78,14 @@ func CheckSwitch(st *Status, id volume.ID, node uint64) error {
 		}
 	}
 	return nil
+}
+
+// NeedsVote reports whether a volume needs a node that is about to stop. going lists all such nodes, none of which
+// counts. A volume whose connected voters are no majority anyway gains nothing from the node.
+func NeedsVote(st *Status, v *VolumeStatus, node uint64, going []uint64) bool {
+	connected := slices.DeleteFunc(v.voters.All(), func(id uint64) bool { return !st.nodeByID(id).Connected })
+	if !v.voters.Contains(node) || !v.voters.HasMajority(connected) {
+		return false
+	}
+	return st.tally(v, going...).spare < 0
 }

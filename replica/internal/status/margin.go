@@ -35,7 +35,7 @@ func (m Margin) Known() bool { return m != Margin{} }
 // gets the minimum over the volumes and the cluster group. Without the cluster group no guest disk
 // can be created, and an agent that starts cannot serve.
 func (st *Status) findMargins() {
-	t := st.tally(nil, 0)
+	t := st.tally(nil)
 	st.Margin = Margin{MayFail: max(0, t.safe), Reason: cmp.Or(t.briefly(), st.tooFew())}
 	for i := range slices.Backward(st.Volumes) { // backward, so that the first volume wins a tie
 		v := &st.Volumes[i]
@@ -79,7 +79,7 @@ func (st *Status) marginOf(v *VolumeStatus) Margin {
 	case len(v.Replicas) == 1:
 		return Margin{Reason: fmt.Sprintf("volume %s is on %s alone; %s", v.Name, v.Primary, cmp.Or(st.tooFew(), "see trinas volume replicas"))}
 	}
-	t := st.tally(v, 0)
+	t := st.tally(v)
 	m := Margin{MayFail: max(0, t.safe), Reason: t.briefly()}
 	if m.Reason == "" && m.MayFail == 0 {
 		m.Reason = fmt.Sprintf("volume %s lacks a replica; %s", v.Name, cmp.Or(st.tooFew(), "see trinas volume rebuild"))

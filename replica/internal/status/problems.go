@@ -142,7 +142,7 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 	}
 	if st.Margin.MayFail == 0 && len(l) == 0 && !isSingleNodeMirror(v.State) {
 		next := "add nodes or replicas (trinas token, trinas volume replicas VOLUME NUMBER), or wait for a move to finish"
-		if len(st.tally(nil, 0).faults) > 0 {
+		if len(st.tally(nil).faults) > 0 {
 			next = "stop no other node; if it lasts, see trinas node list, and the journal of that node"
 		}
 		l.Add(NoRedundancy, Object{Cluster: true}, next, "%s", st.Margin)
@@ -178,7 +178,7 @@ func (l *Problems) addClusterState(st *Status, leaderless time.Duration) {
 		l.Add(NoMajority, Object{Cluster: true}, next, "the cluster's state has no primary, so volumes and nodes cannot be changed")
 	// A primary does not step down while a witness answers, even if that witness cannot store its votes.
 	case st.Cluster.Primary == st.Node.Name && !majority:
-		l.Add(NoMajority, Object{Cluster: true}, next, "the cluster's state has no majority, so volumes and nodes cannot be changed: %s", st.tally(nil, 0).explain())
+		l.Add(NoMajority, Object{Cluster: true}, next, "the cluster's state has no majority, so volumes and nodes cannot be changed: %s", st.tally(nil).explain())
 	}
 }
 

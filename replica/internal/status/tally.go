@@ -103,8 +103,8 @@ type tally struct {
 	damage  []string // why safe is less than spare
 }
 
-// tally counts the members of a group as if the node absent had stopped. 0 stands for no node.
-func (st *Status) tally(v *VolumeStatus, absent uint64) tally {
+// tally counts the members of a group as if the absent nodes had stopped.
+func (st *Status) tally(v *VolumeStatus, absent ...uint64) tally {
 	t := tally{voters: st.cluster.Voters, members: st.clusterMembers}
 	if v != nil {
 		t.voters, t.members = v.voters, nil
@@ -117,7 +117,7 @@ func (st *Status) tally(v *VolumeStatus, absent uint64) tally {
 	t.members = quorum.Of(slices.Concat(t.members, t.voters.All())).All()
 	var writable, intact []uint64
 	var ofVoters []fault
-	for _, id := range quorum.Without(t.members, absent) {
+	for _, id := range slices.DeleteFunc(slices.Clone(t.members), func(id uint64) bool { return slices.Contains(absent, id) }) {
 		f := st.faultOf(v, st.nodeByID(id))
 		if f == (fault{}) || f.onlyFull {
 			t.current = append(t.current, id)

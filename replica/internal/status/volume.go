@@ -160,6 +160,8 @@ type Service struct {
 	Serving bool   `json:"serving"`
 	CutOff  bool   `json:"cut_off"`
 	Reason  string `json:"reason,omitempty"`
+	// DisksMissing means that this node reaches enough nodes, but too many run without their data disks.
+	DisksMissing bool `json:"disks_missing,omitempty"`
 
 	// Health is this node's health. HealthReason explains why it is not Healthy.
 	Health       Health `json:"health"`

@@ -31,7 +31,7 @@ func ExplainWait(st *Status, id volume.ID, refused bool) (reason, next string) {
 		return "a disk of this node does not answer", "check its disks (trinas load, smartctl), and see the kernel's log"
 	}
 	v := st.volume(id)
-	t, fullIDs := st.tally(v, 0), st.fullNodes(v)
+	t, fullIDs := st.tally(v), st.fullNodes(v)
 	full := st.namesOf(fullIDs)
 	switch primary := st.node(v.Primary); {
 	// A refusal is reported for a while, during which the quota may have been raised.

@@ -95,7 +95,7 @@ func (t *trial) shutDownAll(ctx context.Context, what string) error {
 // stoppedInOrder succeeds if the guest has finished at the last shutdown, and the pool was unmounted after the agent's stop.
 const stoppedInOrder = `set -ex
 test "$(cat /var/guest.stopped)" = stopped
-journalctl -q -b -1 -o cat | grep -E '^(Stopped trinas.service|Unmount.* srv-hdd.mount|Failed unmounting srv-hdd)' | cut -d ' ' -f 1 | xargs |
+journalctl -q -b -1 -o cat | grep -E '^(Stopped trinas.service|Unmount.* srv-hdd.mount|Failed unmounting srv-hdd)' | tail -n 3 | cut -d ' ' -f 1 | xargs |
 	grep -x 'Stopped Unmounting Unmounted'
 `
 

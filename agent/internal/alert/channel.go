@@ -157,7 +157,8 @@ func (l Local) findSendmail() error {
 		return errors.New("an agent that was not started by trinas.service sends no mail; start it with systemctl, or set alert.command")
 	}
 	if _, err := exec.LookPath(l.Sendmail); err != nil {
-		return fmt.Errorf("no mail can be sent, because %s is not installed; install a mail server (apt install postfix), or set alert.command", l.Sendmail)
+		return fmt.Errorf("no mail can be sent, because %s is not installed; install a mail server (apt install postfix), set alert.command, "+
+			`or turn alerts off with alert.mail = ""`, l.Sendmail)
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ echo "$1" >/etc/guest-seconds
 rm -f /etc/pve/nodes/*/qemu-server/10?.conf
 printf 'onboot: 1\nscsi0: vms:%s/vm-%s-disk-0.raw\n' "$id" "$id" >"/etc/pve/nodes/$(hostname)/qemu-server/$id.conf"
 trinas image import vms "images/$id/vm-$id-disk-0.raw" /etc/hostname
+printf '#!/bin/sh\ncat >/dev/null\n' >/usr/sbin/sendmail # Proxmox has one
+chmod 755 /usr/sbin/sendmail
 install -m 755 guest.sh /usr/local/bin/guest
 mkdir -p /etc/systemd/system/pve-guests.service.d /var/log/journal /srv/hdd
 printf '[Service]\nExecStart=/usr/local/bin/guest start\nExecStop=/usr/local/bin/guest stop\n' >/etc/systemd/system/pve-guests.service.d/guest.conf

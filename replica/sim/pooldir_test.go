@@ -32,7 +32,7 @@ func TestPoolDir_Moves(t *testing.T) {
 				c.Crash(3)
 				wantRefusal(t, move(), "node3 is unreachable")
 				c.Start(3)
-				c.awaitProblems()
+				c.eventually("node 3 has caught up", func() bool { return c.blockers(1, 1) == "" })
 
 				stop := c.scatter(2)
 				guests := c.startGuests(c.bulk, c.create(c.bulk, "steady"), blockBytes, 50*time.Millisecond, 1, 2)

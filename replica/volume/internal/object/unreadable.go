@@ -44,6 +44,9 @@ const (
 	// retryUnreadable is how long a block counts as unreadable before the disk is asked again. A hard
 	// disk needs seconds to give up on a sector, and a repair reads it several times while Apply waits.
 	retryUnreadable = time.Minute
+	// slowRetryFactor times the duration of the failed read is added to that. A verification leaves out a replica
+	// that stalls, so it can repair a slow sector only in a later pass, which must not wait for the sector again.
+	slowRetryFactor = 20
 	// maxUnreadable bounds the unreadable blocks that are remembered. A forgotten one is read again.
 	maxUnreadable = 1 << 14
 )
@@ -162,13 +165,15 @@ func (s *sums) tryBlock(id ID, b []byte, off int64, readBlock readFunc) (got int
 	// The block is entered before the read. A write that repairs it meanwhile removes it, and so keeps
 	// the outdated result from being remembered.
 	s.unreadable.update(id, at, func(failed time.Time, _ bool) (time.Time, bool) { return failed, true })
+	began := time.Now()
 	got, err = readBlock(b, off)
+	extra := slowRetryFactor * time.Since(began)
 	bad := disk.IsUnreadable(err) && s.diskWorks()
 	s.unreadable.update(id, at, func(failed time.Time, has bool) (time.Time, bool) {
 		if bad && failed.IsZero() {
 			isNew = err
 		}
-		return time.Now(), bad && has
+		return time.Now().Add(extra), bad && has
 	})
 	if bad {
 		return copy(b, Filler), isNew, nil

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
 )
@@ -36,7 +37,7 @@ trinas.toml(5).`,
 			if err != nil {
 				return err
 			}
-			if options.DataDir == "" {
+			if options.DataDir == "" && c.socket == config.Socket { // another agent has another configuration
 				if err := checkNotReinstalled(node); err != nil {
 					return err
 				}

@@ -74,8 +74,8 @@ func look(root, dir string, mayMake bool) error {
 	return &Missing{dir, err.Error(), "make sure that the user trinas may enter the directories above it, and that it is not below /home"}
 }
 
-// foreign finds what somebody else owns in dir and this process may not write to, as after a copy that has not kept owners. Root's
-// entries do not count: those of trinas are given to the agent's user before it looks. Nor does lost+found, whoever owns it.
+// foreign finds what somebody else owns in dir and this process may not write to, as after a copy that has not kept owners. It
+// skips lost+found. It also skips root's entries, because the files of trinas are given to the agent's user before this check.
 func foreign(dir string) error {
 	paths := []string{target(dir)}
 	entries, _ := os.ReadDir(dir)

@@ -16,7 +16,7 @@ import (
 // A pool moves to another directory of its node by the moves between pools (poolmove.go). The new directory gets
 // the pool's name, and the old one stays as a pool of another name. Its replicas then belong into another pool,
 // so they move. Once it is empty, it is removed. The identity records both pools at once, so a crash at any point
-// leaves either the old state or one that continues by itself.
+// leaves either the old state or one that continues automatically.
 
 // MovePool begins to move a pool to another directory. See replica.Node.MovePool. checkSpace refuses a disk that
 // is too small.

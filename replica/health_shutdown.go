@@ -32,17 +32,18 @@ type shutdownState struct {
 func (n *Node) AnnounceShutdown(ctx context.Context) (reasons []string) {
 	n.shuttingDown.Store(true)
 	states := n.askForShutdown(ctx)
-	st, going := n.confirmedStatus(ctx), []uint64{n.id}
-	for id, s := range states {
-		if s.ShuttingDown {
-			going = append(going, id)
+	st := n.confirmedStatus(ctx)
+	var going []uint64 // all that are not known to stay, this node too
+	for _, node := range st.Nodes {
+		if s, answered := states[node.ID]; !answered || s.ShuttingDown {
+			going = append(going, node.ID)
 		}
 	}
 	for i := range st.Volumes {
 		v := &st.Volumes[i]
 		var users []string
 		for _, node := range st.Nodes {
-			if s, asked := states[node.ID]; asked && !s.ShuttingDown && !node.Witness && !slices.Contains(s.Unused, v.ID) {
+			if s := states[node.ID]; node.ID != n.id && node.Connected && !s.ShuttingDown && !node.Witness && !slices.Contains(s.Unused, v.ID) {
 				users = append(users, node.Name)
 			}
 		}
@@ -53,7 +54,7 @@ func (n *Node) AnnounceShutdown(ctx context.Context) (reasons []string) {
 	return reasons
 }
 
-// askForShutdown returns the state of each connected node. One that gives none, as an older release, is taken to
+// askForShutdown returns the state of each other node that answers. An older release refuses the call. It is taken to
 // stay and to use all volumes.
 func (n *Node) askForShutdown(ctx context.Context) map[uint64]shutdownState {
 	ctx, cancel := context.WithTimeout(ctx, peers.PatientWait)
@@ -64,8 +65,9 @@ func (n *Node) askForShutdown(ctx context.Context) map[uint64]shutdownState {
 	for _, id := range slices.DeleteFunc(slices.Clone(n.peers.IDs()), func(id uint64) bool { return !n.net.Connected(id) }) {
 		asking.Go(func() {
 			var s shutdownState
-			if reply, err := n.net.Call(ctx, id, []byte{call.Shutdown}); err != nil || json.Unmarshal(reply, &s) != nil {
-				s = shutdownState{}
+			reply, err := n.net.Call(ctx, id, []byte{call.Shutdown})
+			if !call.IsRemote(err) && (err != nil || json.Unmarshal(reply, &s) != nil) {
+				return
 			}
 			mu.Lock()
 			defer mu.Unlock()

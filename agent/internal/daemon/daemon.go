@@ -229,7 +229,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	}
 	d.servePage(node)
 	d.crashes.started(d.isDrilling())
-	d.background.Go(func() { d.watchRisks(beside, node) })
+	d.watchHost(beside, node)
 	d.setState(control.Running)
 	d.startPulse()
 	d.background.Go(func() { d.readyWhenServing(beside, node) })

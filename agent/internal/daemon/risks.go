@@ -12,17 +12,40 @@ import (
 )
 
 const (
-	risksEvery = 10 * time.Second
+	risksEvery     = time.Minute
+	stayedOffEvery = 10 * time.Second
 	// versionsGrace lets an upgrade of one node after the other take a weekend.
 	versionsGrace = 3 * 24 * time.Hour
 )
 
-// watchRisks has health report the lasting risks that trinas check finds, and the guests that stayed off at the
-// boot, until ctx ends. They concern a host that runs the agent as a service, so nothing happens outside the unit.
-func (d *daemon) watchRisks(ctx context.Context, node *replica.Node) {
-	if _, inUnit := dataHelper(); !inUnit {
-		return
+// watchHost starts the checks that concern a host which runs the agent as a service. They end with ctx.
+func (d *daemon) watchHost(ctx context.Context, node *replica.Node) {
+	if _, inUnit := dataHelper(); inUnit {
+		d.background.Go(func() { d.watchRisks(ctx, node) })
+		d.background.Go(func() { d.watchStayedOff(ctx, node) })
 	}
+}
+
+// watchStayedOff has health report the guests that stayed off at the boot, until ctx ends.
+func (d *daemon) watchStayedOff(ctx context.Context, node *replica.Node) {
+	tick := time.NewTicker(stayedOffEvery)
+	defer tick.Stop()
+	for {
+		var state power.ImageState
+		if d.released.Load() {
+			state = node.ImageState
+		}
+		d.stayedOff.Update(ctx, power.StayedOffFile, state)
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// watchRisks has health report the lasting risks that trinas check finds, until ctx ends.
+func (d *daemon) watchRisks(ctx context.Context, node *replica.Node) {
 	tick := time.NewTicker(risksEvery)
 	defer tick.Stop()
 	sameVersions := time.Now()
@@ -39,11 +62,6 @@ func (d *daemon) watchRisks(ctx context.Context, node *replica.Node) {
 			found = slices.DeleteFunc(found, problem.VersionsDiffer.Matches)
 		}
 		d.risks.Store(&found)
-		var state power.ImageState
-		if d.released.Load() {
-			state = node.ImageState
-		}
-		d.stayedOff.Update(ctx, power.StayedOffFile, state)
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/problem"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
 	"trinas/replica"
@@ -129,7 +130,7 @@ func (s *source) checkStopped(ctx context.Context, guests []protect.Guest) error
 		}
 	}
 	if len(running) > 0 {
-		return fmt.Errorf("guests have active disks (%s): stop them there, or use --force to lose their last changes", protect.NameGuests(running))
+		return fmt.Errorf("guests have active disks (%s): stop them there, or use --force to lose their last changes", problem.NameGuests(running))
 	}
 	return nil
 }
@@ -253,6 +254,6 @@ func (s *Service) UndoTakeover(ctx context.Context, name string, guests []string
 	if slices.SortFunc(undone, protect.CompareGuests); len(undone) == 0 {
 		return nil, fmt.Errorf("mirror %s has no such takeover to undo: see trinas mirror status", name)
 	}
-	s.Log.Info("a takeover was undone", "event", "mirror-changed", "volume", m.Name, "mirror", name, "change", "has forgotten the takeover of "+protect.NameGuests(undone))
+	s.Log.Info("a takeover was undone", "event", "mirror-changed", "volume", m.Name, "mirror", name, "change", "has forgotten the takeover of "+problem.NameGuests(undone))
 	return undone, nil
 }

@@ -7,7 +7,6 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/problem"
-	"trinas/agent/internal/protect"
 	"trinas/replica"
 )
 
@@ -51,7 +50,7 @@ func (l *problems) add(kind problem.Kind, text, next string) {
 // addGuests adds a problem unless it has no guests.
 func (l *problems) addGuests(kind problem.Kind, text string, ids []string, next string) {
 	if len(ids) > 0 {
-		l.found = append(l.found, problem.OfGuests(ids, kind.Problem(l.object, next, "%s: %s", text, protect.NameGuests(ids))))
+		l.found = append(l.found, problem.OfGuests(ids, kind.Problem(l.object, next, "%s: %s", text, problem.NameGuests(ids))))
 	}
 }
 

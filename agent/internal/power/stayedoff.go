@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -78,5 +77,5 @@ func (s *StayedOff) Problems(node string) []replica.Problem {
 	}
 	return []replica.Problem{problem.OfGuests(s.off, problem.GuestsStayedOff.Problem(replica.ProblemObject{Nodes: node},
 		fmt.Sprintf("once their volumes are served, run pvenode startall on %s; for guests of HA, see ha-manager status", node),
-		"guests on %s have not started after its boot, because their volumes were not served in time: %s", node, strings.Join(s.off, ", ")))}
+		"guests on %s have not started after its boot, because their volumes were not served in time: %s", node, problem.NameGuests(s.off)))}
 }

@@ -6,6 +6,7 @@
 package problem
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -32,6 +33,18 @@ func Kinds() []Kind {
 func OfGuests(guests []string, p replica.Problem) replica.Problem {
 	p.Guests = strings.Join(guests, " ")
 	return p
+}
+
+// maxNamed is how many guests the text of one problem names.
+const maxNamed = 8
+
+// NameGuests lists the first few of some guests' numbers.
+func NameGuests(guests []string) string {
+	ids := guests[:min(len(guests), maxNamed)]
+	if more := len(guests) - len(ids); more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(ids, ", "), more)
+	}
+	return strings.Join(ids, ", ")
 }
 
 func ofNode(name string) Kind {

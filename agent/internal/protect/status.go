@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"trinas/agent/control"
@@ -25,8 +24,6 @@ const (
 	surgeBytes  = 1 << 30
 	surgeFactor = 4
 	surgeShown  = day
-
-	maxNamed = 8 // guests in one problem
 )
 
 // Protection implements control.Protector.
@@ -194,7 +191,7 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			for _, g := range guests {
 				ids = append(ids, g.Guest)
 			}
-			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, NameGuests(ids)); kind == problem.GuestUnprotected {
+			if what = fmt.Sprintf("volume %s: %s: %s", v.Volume, what, problem.NameGuests(ids)); kind == problem.GuestUnprotected {
 				what += fmt.Sprintf(" (%s: %s)", guests[0].Guest, guests[0].Unprotected)
 			}
 			problems = append(problems, problem.OfGuests(ids, kind.Problem(object, next, "%s", what)))
@@ -212,7 +209,7 @@ func (s *Service) Problems() (problems []replica.Problem) {
 		if ids := v.UnusedExceptions; len(ids) > 0 {
 			problems = append(problems, problem.OfGuests(ids, problem.ExceptionUnused.Problem(object,
 				fmt.Sprintf("end each with trinas protect %s --guest NUMBER --inherit, or set it again for the new guest", v.Volume),
-				"volume %s: exceptions name guests that do not exist, or no longer have that number: %s", v.Volume, NameGuests(ids))))
+				"volume %s: exceptions name guests that do not exist, or no longer have that number: %s", v.Volume, problem.NameGuests(ids))))
 		}
 		if v.Error != "" && v.Guests == nil {
 			problems = append(problems, problem.PointOverdue.Problem(object, v.Error,
@@ -220,13 +217,4 @@ func (s *Service) Problems() (problems []replica.Problem) {
 		}
 	}
 	return append(problems, testCopyProblems(s.node.Name(), s.testCopy.Load(), s.node.WallClock())...)
-}
-
-// NameGuests lists the first few of some guests' numbers.
-func NameGuests(guests []string) string {
-	ids := guests[:min(len(guests), maxNamed)]
-	if more := len(guests) - len(ids); more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(ids, ", "), more)
-	}
-	return strings.Join(ids, ", ")
 }

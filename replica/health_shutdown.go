@@ -33,12 +33,7 @@ func (n *Node) AnnounceShutdown(ctx context.Context) (reasons []string) {
 	n.shuttingDown.Store(true)
 	states := n.askForShutdown(ctx)
 	st := n.confirmedStatus(ctx)
-	var going []uint64 // all that are not known to stay, this node too
-	for _, node := range st.Nodes {
-		if s, answered := states[node.ID]; !answered || s.ShuttingDown {
-			going = append(going, node.ID)
-		}
-	}
+	going := notStaying(st.Nodes, states)
 	for i := range st.Volumes {
 		v := &st.Volumes[i]
 		var users []string
@@ -52,6 +47,17 @@ func (n *Node) AnnounceShutdown(ctx context.Context) (reasons []string) {
 		}
 	}
 	return reasons
+}
+
+// notStaying returns the nodes that have not answered that they stay, and so this one too. One that has missed the
+// question may still look healthy in the status.
+func notStaying(nodes []NodeStatus, states map[uint64]shutdownState) (ids []uint64) {
+	for _, node := range nodes {
+		if s, answered := states[node.ID]; !answered || s.ShuttingDown {
+			ids = append(ids, node.ID)
+		}
+	}
+	return ids
 }
 
 // askForShutdown returns the state of each other node that answers. An older release refuses the call. It is taken to

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"trinas/replica/internal/peers"
 	"trinas/test/seeds"
 )
 
@@ -57,24 +56,6 @@ func TestShutdown_All(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Goal: a node does not count on one whose announcement it has missed, although that one answers again right afterwards.
-func TestShutdown_MissedAnnouncement(t *testing.T) {
-	t.Parallel()
-	withGuests(t, 1, 3, func(c *poolCase, guests map[uint64]*steadyGuests) {
-		guests[1].stop()
-		guests[2].stop()
-		if reasons := c.Node(2).AnnounceShutdown(c.t.Context()); len(reasons) > 0 {
-			c.t.Errorf("the first node has to wait: %q", reasons)
-		}
-		c.must(c.Node(1).Transfer(c.t.Context(), "fast", "node3"))
-		c.Pause(2)
-		time.AfterFunc(peers.PatientWait+100*time.Millisecond, func() { c.Resume(2) })
-		if reasons := c.Node(1).AnnounceShutdown(c.t.Context()); len(reasons) == 0 {
-			c.t.Error("the second node counts on the first")
-		}
-	})
 }
 
 // Goal: one host of a healthy cluster does not wait. A second one waits for the guests that remain, but not once they

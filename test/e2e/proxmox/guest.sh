@@ -107,6 +107,7 @@ ok "with its bytes" holds 200/back.raw 4
 ok "and deleted" trinas image delete-snapshot "$VOLUME" s1 images/$ct
 
 is "a template is made without a word" "$(pve template $ct 2>&1)" ""
-is "and removed" "$(pve free ${ct/vm-/base-} 2>&1)" ""
+said=$(pve free ${ct/vm-/base-} 2>&1)
+is "and removed" "${said%% until *}" "vms:${ct/vm-/base-} is in the trash"
 umount $M
 exit "$failed"

@@ -43,7 +43,7 @@ func (t *Transport) accept() {
 
 // accepted performs the handshake on an incoming connection, and then serves it until it closes.
 func (t *Transport) accepted(raw net.Conn, config *tls.Config) {
-	c := newConn(raw, readAheadBytes)
+	c := t.newConn(raw, readAheadBytes)
 	defer c.failWith(t.ctx)()
 	defer close(c.done)
 	h, request, err := t.welcome(c, config)
@@ -123,7 +123,7 @@ func (t *Transport) welcome(c *conn, config *tls.Config) (h hello, request []byt
 	if err := c.readInstance(); err != nil {
 		return h, nil, err
 	}
-	return h, nil, t.checkHello(h, c.node)
+	return h, nil, errors.Join(t.checkHello(h, c.node), c.establish(h))
 }
 
 func (t *Transport) answerHello(c *conn, l lane, s status) error {
@@ -171,6 +171,18 @@ func (t *Transport) unregister(c *conn) {
 
 // receive delivers a Raft lane's messages until the connection is gone.
 func (t *Transport) receive(c *conn) error {
+	for {
+		if err := t.receiveSession(c); err != errRenewal {
+			return err
+		}
+		if err := c.answerRenewal(); err != nil {
+			return err
+		}
+	}
+}
+
+// receiveSession delivers messages until a frame cannot be read.
+func (t *Transport) receiveSession(c *conn) error {
 	var batch []Message
 	for {
 		m, size, err := readRaft(c.in)

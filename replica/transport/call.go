@@ -2,11 +2,10 @@ package transport
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"io"
-	"slices"
 	"sync"
+
+	"trinas/replica/internal/flow"
 )
 
 // caller is the client side of the call lane to one node.
@@ -15,13 +14,15 @@ type caller struct {
 	pool   *pool
 	window window
 	wake   chan struct{} // capacity 1
-	buf    []byte        // owned by the writer goroutine
+	// These two are owned by the writer goroutine.
+	buf   []byte
+	taken []*pendingCall
 
 	mu      sync.Mutex
 	isOpen  bool
 	lastID  uint64
 	pending map[uint64]*pendingCall // unanswered
-	waiting []*pendingCall          // the pending calls that have not been sent yet
+	waiting fairQueue[*pendingCall] // the pending calls that have not been sent yet
 	cancels []uint64                // IDs of calls abandoned after sending; at most maxCalls
 }
 
@@ -58,7 +59,7 @@ func (q *caller) call(ctx context.Context, parts [][]byte) ([]byte, error) {
 		return nil, err
 	}
 	defer q.window.leave(size)
-	c := q.post(parts, size)
+	c := q.post(flow.Of(ctx), parts, size)
 	if c == nil {
 		return nil, fmt.Errorf("call node %d: %w", q.node, ErrNotConnected)
 	}
@@ -75,7 +76,7 @@ func (q *caller) call(ctx context.Context, parts [][]byte) ([]byte, error) {
 }
 
 // post queues a request. It returns nil if the lane is not connected.
-func (q *caller) post(parts [][]byte, size int) *pendingCall {
+func (q *caller) post(image flow.ID, parts [][]byte, size int) *pendingCall {
 	q.mu.Lock()
 	isOpen := q.isOpen
 	q.mu.Unlock()
@@ -98,8 +99,11 @@ func (q *caller) post(parts [][]byte, size int) *pendingCall {
 	q.lastID++
 	c.id = q.lastID
 	appendCallHead(body[:0], kindRequest, c.id, size)
+	if image != (flow.ID{}) {
+		body[callFlagsOffset] = callHasOneImage
+	}
 	q.pending[c.id] = c
-	q.waiting = append(q.waiting, c)
+	q.waiting.push(c, image, len(body))
 	signal(q.wake)
 	return c
 }
@@ -118,7 +122,7 @@ func (q *caller) abandon(c *pendingCall) bool {
 		return true
 	}
 	q.pool.put(c.request)
-	q.waiting = slices.DeleteFunc(q.waiting, func(w *pendingCall) bool { return w == c })
+	q.waiting.remove(c)
 	return true
 }
 
@@ -143,7 +147,7 @@ func (q *caller) shut() {
 		c.done <- answer{err: fmt.Errorf("call node %d: %w", q.node, err)}
 		delete(q.pending, id)
 	}
-	q.waiting, q.cancels = nil, nil
+	q.waiting, q.cancels = fairQueue[*pendingCall]{}, nil
 }
 
 func (q *caller) write(c *conn) error {
@@ -166,29 +170,23 @@ func (q *caller) write(c *conn) error {
 			q.pool.put(b)
 			requests[i] = nil
 		}
+		if err := c.renewKeysIfDue(); err != nil {
+			return err
+		}
 	}
 }
 
-// takeBytes limits the size of the writer's batch. On a stalled connection the writer keeps that
-// memory, even after the callers have abandoned their calls.
-const takeBytes = 4 << 20
-
-// take appends queued requests of up to takeBytes to requests, but at least one if any is queued.
-// It appends all queued cancellations to cancels. A request counts as sent from then on.
+// take appends the next batch of queued requests to requests, and all queued cancellations to
+// cancels. A request counts as sent from then on.
 func (q *caller) take(requests []*buffer, cancels []uint64) ([]*buffer, []uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	taken, bytes := 0, 0
-	for _, c := range q.waiting {
-		if taken > 0 && bytes+len(c.request.b) > takeBytes {
-			break
-		}
-		bytes += len(c.request.b)
+	q.taken = q.waiting.take(q.taken[:0])
+	for _, c := range q.taken {
 		requests = append(requests, c.request)
 		c.request = nil
-		taken++
 	}
-	q.waiting = slices.Delete(q.waiting, 0, taken)
+	clear(q.taken)
 	cancels = append(cancels, q.cancels...)
 	q.cancels = q.cancels[:0]
 	return requests, cancels
@@ -197,46 +195,13 @@ func (q *caller) take(requests []*buffer, cancels []uint64) ([]*buffer, []uint64
 // send writes the cancellations before the requests. The other node limits the number of unanswered
 // calls, and a new request may use the slot of a cancelled one.
 func (q *caller) send(c *conn, requests []*buffer, cancels []uint64) error {
-	c.wire.hold()
 	q.buf = q.buf[:0]
 	for _, id := range cancels {
 		q.buf = appendCallHead(q.buf, kindCancel, id, 0)
 	}
 	var err error
-	if q.buf, err = c.gather(q.buf, requests); err != nil {
-		return err
-	}
-	return c.wire.flush()
-}
-
-// gather writes buf, and then the frames. It batches small frames in buf, and writes large ones
-// without copying them. It returns the emptied buf for reuse.
-func (c *conn) gather(buf []byte, frames []*buffer) ([]byte, error) {
-	spill := func() error {
-		if len(buf) == 0 {
-			return nil
-		}
-		_, err := c.tls.Write(buf)
-		buf = buf[:0]
-		return err
-	}
-	for _, f := range frames {
-		if len(buf)+len(f.b) <= directBytes {
-			buf = append(buf, f.b...)
-			continue
-		}
-		if err := spill(); err != nil {
-			return buf, err
-		}
-		if len(f.b) < directBytes {
-			buf = append(buf, f.b...)
-			continue
-		}
-		if _, err := c.tls.Write(f.b); err != nil {
-			return buf, err
-		}
-	}
-	return buf, spill()
+	q.buf, err = c.writeCalls(q.buf, requests)
+	return err
 }
 
 // smallAnswerBytes is the size up to which an answer is allocated directly instead of from the
@@ -246,33 +211,38 @@ const smallAnswerBytes = 4 << 10
 // read receives answers. It discards the answers to abandoned calls.
 func (q *caller) read(c *conn) error {
 	for {
-		kind, id, size, err := c.readCallHead()
+		h, err := c.readCallHead()
+		if err == errRenewal {
+			if err = c.finishRenewal(); err == nil {
+				continue
+			}
+		}
 		if err != nil {
 			return err
 		}
-		if kind != kindAnswer && kind != kindFailure {
-			return fmt.Errorf("%w: kind %d instead of an answer", errGarbage, kind)
+		if h.kind != kindAnswer && h.kind != kindFailure {
+			return fmt.Errorf("%w: kind %d instead of an answer", errGarbage, h.kind)
 		}
-		if !q.asked(id) {
-			if _, err := c.in.Discard(size); err != nil {
+		if !q.asked(h.id) {
+			if _, err := c.in.Discard(h.wireBytes); err != nil {
 				return err
 			}
 			continue
 		}
 		var body []byte
-		if size <= smallAnswerBytes {
-			body = make([]byte, size)
+		if h.bodyBytes <= smallAnswerBytes {
+			body = make([]byte, h.bodyBytes)
 		} else {
-			body = q.pool.get(size).b[:size]
+			body = q.pool.get(h.bodyBytes).b[:h.bodyBytes]
 		}
-		if _, err := io.ReadFull(c.in, body); err != nil {
+		if err := c.readCallBody(h, body); err != nil {
 			return err
 		}
 		a := answer{body: body}
-		if kind == kindFailure {
+		if h.kind == kindFailure {
 			a = answer{err: &RemoteError{Node: q.node, Text: string(body)}}
 		}
-		q.finish(id, a)
+		q.finish(h.id, a)
 	}
 }
 
@@ -290,19 +260,4 @@ func (q *caller) finish(id uint64, a answer) {
 		delete(q.pending, id)
 		c.done <- a // capacity 1
 	}
-}
-
-// readCallHead reads a frame's header and returns its body's size.
-func (c *conn) readCallHead() (kind byte, id uint64, size int, err error) {
-	head, err := c.in.Peek(callHead)
-	if err != nil {
-		return 0, 0, 0, err
-	}
-	length, err := frameLength(head, callHead)
-	if err != nil {
-		return 0, 0, 0, err
-	}
-	kind, id = head[4], binary.LittleEndian.Uint64(head[8:])
-	_, err = c.in.Discard(callHead)
-	return kind, id, length + lengthBytes - callHead, err
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"trinas/replica/internal/flow"
+
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -111,7 +113,7 @@ func TestCall_Concurrent(t *testing.T) {
 func (q *caller) unsent() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return maxCalls - len(q.pending) + len(q.waiting)
+	return maxCalls - len(q.pending) + q.waiting.len()
 }
 
 // Goal: a cancelled call returns immediately, its handler's context is cancelled, and the lane
@@ -221,9 +223,9 @@ func TestCall_Broken(t *testing.T) {
 func TestCall_Unsent(t *testing.T) {
 	q := newCaller(2, new(pool))
 	q.open(nil)
-	sent := q.post([][]byte{[]byte("y")}, 1)
+	sent := q.post(flow.ID{}, [][]byte{[]byte("y")}, 1)
 	q.take(nil, nil)
-	c := q.post([][]byte{[]byte("x")}, 1)
+	c := q.post(flow.ID{}, [][]byte{[]byte("x")}, 1)
 	q.shut()
 	if a := <-c.done; !errors.Is(a.err, ErrNotConnected) {
 		t.Errorf("unsent call: %v", a.err)
@@ -231,7 +233,7 @@ func TestCall_Unsent(t *testing.T) {
 	if a := <-sent.done; !errors.Is(a.err, ErrBroken) {
 		t.Errorf("sent call: %v", a.err)
 	}
-	if q.post(nil, 0) != nil {
+	if q.post(flow.ID{}, nil, 0) != nil {
 		t.Error("queued without a connection")
 	}
 }
@@ -289,8 +291,8 @@ func TestServer_CancelledAnswer(t *testing.T) {
 	s.live[4], s.bytes = r, 100
 	s.cancel(4)
 	s.answer(r, &buffer{b: make([]byte, callHead), held: 300}) // would panic if it wrote: no connection
-	if s.bytes != 0 || len(s.answers) != 0 || s.budget.calls != 0 || s.budget.bytes != 0 {
-		t.Errorf("%d bytes counted, %d answers queued, %d bytes of the room taken", s.bytes, len(s.answers), s.budget.bytes)
+	if s.bytes != 0 || s.answers.len() != 0 || s.budget.calls != 0 || s.budget.bytes != 0 {
+		t.Errorf("%d bytes counted, %d answers queued, %d bytes of the room taken", s.bytes, s.answers.len(), s.budget.bytes)
 	}
 }
 
@@ -394,7 +396,7 @@ func TestServer_RoomAndLoss(t *testing.T) {
 	<-begun
 	for q, sent := one.peer(2).calls, false; !sent; { // the second waits for the first
 		q.mu.Lock()
-		sent = len(q.pending) == 2 && len(q.waiting) == 0
+		sent = len(q.pending) == 2 && q.waiting.len() == 0
 		q.mu.Unlock()
 	}
 	one.SetPeers(nil)

@@ -4,25 +4,33 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // conn is one connection of one lane.
 type conn struct {
-	node     NodeID
-	lane     lane
-	addr     string   // the dialled address; empty for an accepted connection
-	instance instance // the peer's running instance
-	version  uint16   // the negotiated protocol version; 0 for an accepted connection
-	wire     *wire
-	tls      *tls.Conn
-	in       *bufio.Reader
+	t            *Transport
+	node         NodeID
+	lane         lane
+	addr         string   // the dialled address; empty for an accepted connection
+	instance     instance // the peer's running instance
+	version      uint16   // the negotiated protocol version
+	wire         *wire
+	tls          *tls.Conn // changes at a renewal of the keys (rekey.go)
+	in           *bufio.Reader
+	certificates []*x509.Certificate // the peer's, from the first handshake
+
+	compressor compressor
+	renewAt    atomic.Int64                  // the value of wire.carried at which the keys are to be renewed
+	renewed    atomic.Pointer[chan struct{}] // set while the dialling side's writer waits for new keys
 
 	once sync.Once
 	err  error         // why the connection closed; valid once gone is closed
@@ -35,8 +43,9 @@ const (
 	idleReadBytes  = 4 << 10  // the read buffer of one that is read only to detect its end
 )
 
-func newConn(raw net.Conn, readBytes int) *conn {
+func (t *Transport) newConn(raw net.Conn, readBytes int) *conn {
 	return &conn{
+		t:    t,
 		wire: newWire(raw, readBytes),
 		gone: make(chan struct{}),
 		done: make(chan struct{}),
@@ -77,7 +86,7 @@ func (t *Transport) dial(ctx context.Context, node NodeID, addr string, l lane, 
 	if l == callLane || l.isProbe() {
 		readBytes = readAheadBytes
 	}
-	c := newConn(raw, readBytes)
+	c := t.newConn(raw, readBytes)
 	c.node, c.lane, c.addr = node, l, addr
 	if err := t.greet(ctx, c, config); err != nil {
 		c.fail(err)
@@ -121,18 +130,29 @@ func (t *Transport) greet(ctx context.Context, c *conn, config *tls.Config) erro
 	if h.status != welcome || h.lane != c.lane {
 		return fmt.Errorf("answered hello for the %s lane with %s, status %d", c.lane, h.lane, h.status)
 	}
-	c.version = min(h.max, maxVersion)
-	if err := t.checkInstance(c); err != nil {
+	if err := errors.Join(c.establish(h), t.checkInstance(c)); err != nil {
 		return err
 	}
 	c.wire.SetDeadline(time.Time{})
 	return ctx.Err()
 }
 
+// establish prepares a connection for its lane's traffic, once the peer's hello is known.
+func (c *conn) establish(h hello) error {
+	c.version = min(h.max, maxVersion)
+	c.certificates = c.tls.ConnectionState().PeerCertificates
+	c.compressor.enabled = c.version >= compressionVersion && !c.t.opt.NoCompression
+	c.renewAt.Store(c.t.keyLimitBytes)
+	if c.lane == callLane {
+		return c.wire.limitUnsent()
+	}
+	return nil
+}
+
 // reverify checks the peer's certificates against t, and closes the connection if they are no
 // longer accepted.
 func (c *conn) reverify(t *trust) {
-	if _, err := t.verify(c.tls.ConnectionState().PeerCertificates, c.node); err != nil {
+	if _, err := t.verify(c.certificates, c.node); err != nil {
 		c.fail(err)
 	}
 }
@@ -183,11 +203,18 @@ func (c *conn) frameReady() bool {
 	}
 }
 
-// watch waits until a send-only connection closes. Receiving data on it is an error.
+// watch waits until a send-only connection closes. Any frame on it but a renewal is an error.
 func (c *conn) watch() error {
-	_, err := c.in.ReadByte()
-	if err == nil {
-		return errors.New("it sent bytes on a lane that goes the other way")
+	for {
+		switch _, err := c.readCallHead(); err {
+		case errRenewal:
+			if err := c.finishRenewal(); err != nil {
+				return err
+			}
+		case nil:
+			return errors.New("it sent bytes on a lane that goes the other way")
+		default:
+			return err
+		}
 	}
-	return err
 }

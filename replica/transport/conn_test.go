@@ -24,7 +24,7 @@ func TestConn_FrameReady(t *testing.T) {
 	defer far.Close()
 	out := newWire(near, idleReadBytes)
 	sender := tls.Client(out, one.dialConfig(1))
-	c := newConn(far, readAheadBytes)
+	c := new(Transport).newConn(far, readAheadBytes)
 	c.tls = tls.Server(c.wire, one.listenConfig())
 	c.in = bufio.NewReaderSize(c.tls, readAheadBytes)
 

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -40,8 +41,8 @@ func frameLength(b []byte, atLeast int) (int, error) {
 	return int(n), nil
 }
 
-// readRaft reads one frame of a Raft lane, and returns the message and the frame's size. Each
-// entry's data gets its own allocation.
+// readRaft reads one frame of a Raft lane, and returns the message and the frame's size before
+// compression. Each entry's data gets its own allocation.
 func readRaft(r *bufio.Reader) (Message, int, error) {
 	head, err := r.Peek(raftHead)
 	if err != nil {
@@ -51,26 +52,33 @@ func readRaft(r *bufio.Reader) (Message, int, error) {
 	if err != nil {
 		return Message{}, 0, err
 	}
+	if head[4] == kindRenewal && length == callHead-lengthBytes {
+		_, err := r.Discard(callHead)
+		return Message{}, 0, cmp.Or(err, errRenewal)
+	}
 	kind := raftpb.MessageType(head[5])
 	if _, ok := laneOf(kind); !ok {
 		return Message{}, 0, fmt.Errorf("%w: Raft message of type %d", errGarbage, kind)
 	}
 	var m Message
+	size := length + lengthBytes
 	switch head[4] {
 	case kindRaft:
-		m, err = readFields(r, kind, length+lengthBytes)
+		m, err = readFields(r, kind, &size)
 	case kindProto:
-		m, err = readProto(r, kind, length+lengthBytes)
+		m, err = readProto(r, kind, size)
 	default:
 		err = fmt.Errorf("%w: kind %d on a Raft lane", errGarbage, head[4])
 	}
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
-	return m, length + lengthBytes, err
+	return m, size, err
 }
 
-func readFields(r *bufio.Reader, kind raftpb.MessageType, left int) (Message, error) {
+// readFields reads a frame of that size, and adds to the size what compression has saved.
+func readFields(r *bufio.Reader, kind raftpb.MessageType, size *int) (Message, error) {
+	left := *size
 	head, err := r.Peek(raftHead)
 	if err != nil {
 		return Message{}, err
@@ -138,7 +146,7 @@ func readFields(r *bufio.Reader, kind raftpb.MessageType, left int) (Message, er
 	if int64(entries)*entryHead > int64(left) {
 		return Message{}, fmt.Errorf("%w: %d entries in %d bytes", errGarbage, entries, left)
 	}
-	if left, err = readEntries(r, in, int(entries), left); err != nil {
+	if left, err = readEntries(r, in, int(entries), left, size); err != nil {
 		return Message{}, err
 	}
 	if left != 0 {
@@ -154,7 +162,7 @@ const entryChunk = 256
 
 // readEntries reads count entries from the left bytes that remain of the frame. It returns the
 // number of bytes that remain after them.
-func readEntries(r *bufio.Reader, in *box, count, left int) (int, error) {
+func readEntries(r *bufio.Reader, in *box, count, left int, size *int) (int, error) {
 	if count == 1 {
 		in.m.Entries = in.one[:0]
 	} else if count > 0 {
@@ -194,8 +202,7 @@ func readEntries(r *bufio.Reader, in *box, count, left int) (int, error) {
 			return 0, err
 		}
 		if flags&entryHasData != 0 {
-			b.e.Data = make([]byte, length)
-			if _, err := io.ReadFull(r, b.e.Data); err != nil {
+			if b.e.Data, err = readEntryData(r, int(length), flags&entryIsCompressed != 0, size); err != nil {
 				return 0, err
 			}
 		}
@@ -205,6 +212,22 @@ func readEntries(r *bufio.Reader, in *box, count, left int) (int, error) {
 		}
 	}
 	return left, nil
+}
+
+// readEntryData reads length bytes. Unpacking them must not make the frame's size exceed MaxFrameBytes.
+func readEntryData(r *bufio.Reader, length int, compressed bool, size *int) ([]byte, error) {
+	if !compressed {
+		data := make([]byte, length)
+		_, err := io.ReadFull(r, data)
+		return data, err
+	}
+	unpacked, err := unpackedBytes(r, length, MaxFrameBytes-*size+length)
+	if err != nil {
+		return nil, err
+	}
+	*size += max(unpacked-length, 0)
+	data := make([]byte, unpacked)
+	return data, unpack(r, length, data)
 }
 
 func readProto(r *bufio.Reader, kind raftpb.MessageType, length int) (Message, error) {

@@ -36,7 +36,7 @@ func TestFallback_Limit(t *testing.T) {
 	defer peer.Close()
 
 	var links fallbackLinks
-	c := newConn(raw, idleReadBytes)
+	c := new(Transport).newConn(raw, idleReadBytes)
 	c.lane = bulkLane
 	links.watch(c, "address")
 	links.note("address", 1)

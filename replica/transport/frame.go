@@ -18,6 +18,7 @@ const (
 	kindAnswer   = 17
 	kindFailure  = 18 // an answer that holds the text of an error
 	kindCancel   = 19
+	kindRenewal  = 20 // on all three lanes, in the form of a cancel frame (rekey.go)
 	lengthBytes  = 4
 	raftHead     = 16
 	protoHead    = 32
@@ -55,8 +56,15 @@ const (
 	entryHasTerm
 	entryHasIndex
 	entryHasData
+	entryIsCompressed // its data is an s2 block (compress.go)
 
-	allEntryFields = entryHasData<<1 - 1
+	allEntryFields = entryIsCompressed<<1 - 1
+)
+
+// The flags of a frame on the call lane.
+const (
+	callIsCompressed = 1 << iota // its body is an s2 block
+	callHasOneImage              // its body may be compressed, and so may that of its answer
 )
 
 // laneOf returns the lane for a type of message. It returns false for Raft's local messages, which
@@ -182,8 +190,13 @@ func appendRaftHead(b []byte, m Message, p plan) []byte {
 //	+-------+------+------+-------------+------+-------+------+
 //	| flags | type | zero | data length | term | index | data |
 //	+-------+------+------+-------------+------+-------+------+
-func appendEntryHead(b []byte, e *raftpb.Entry) []byte {
-	var flags byte
+//
+// block is the compressed data that follows instead, or nil.
+func appendEntryHead(b []byte, e *raftpb.Entry, block []byte) []byte {
+	flags, length := byte(0), len(e.Data)
+	if block != nil {
+		flags, length = entryIsCompressed, len(block)
+	}
 	if e.Type != nil {
 		flags |= entryHasType
 	}
@@ -197,7 +210,7 @@ func appendEntryHead(b []byte, e *raftpb.Entry) []byte {
 		flags |= entryHasData
 	}
 	b = append(b, flags, byte(e.GetType()), 0, 0)
-	b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Data)))
+	b = binary.LittleEndian.AppendUint32(b, uint32(length))
 	b = binary.LittleEndian.AppendUint64(b, e.GetTerm())
 	return binary.LittleEndian.AppendUint64(b, e.GetIndex())
 }
@@ -229,14 +242,18 @@ func appendProto(b []byte, m Message, p plan) ([]byte, error) {
 
 // appendCallHead encodes the header of a frame on the call lane; length is the body's:
 //
-//	0        4      5      8    16
-//	+--------+------+------+----+------+
-//	| length | kind | zero | id | body |
-//	+--------+------+------+----+------+
+//	0        4      5       6      8    16
+//	+--------+------+-------+------+----+------+
+//	| length | kind | flags | zero | id | body |
+//	+--------+------+-------+------+----+------+
 //
-// The caller chooses the id. A cancel frame has no body and gets no answer.
+// The caller chooses the id. A cancel frame has no body and gets no answer. The flags are 0 here, and
+// releases up to 0.5.0 ignore them.
 func appendCallHead(b []byte, kind byte, id uint64, length int) []byte {
 	b = binary.LittleEndian.AppendUint32(b, uint32(callHead-lengthBytes+length))
 	b = append(b, kind, 0, 0, 0)
 	return binary.LittleEndian.AppendUint64(b, id)
 }
+
+// callFlagsOffset is the place of the flags in such a header.
+const callFlagsOffset = 5

@@ -26,7 +26,7 @@ func encodeFrame(tb testing.TB, m Message) []byte {
 	}
 	b := appendRaftHead(nil, m, p)
 	for _, e := range m.Raft.Entries {
-		b = append(appendEntryHead(b, e), e.Data...)
+		b = append(appendEntryHead(b, e, nil), e.Data...)
 	}
 	if len(b) != p.bytes {
 		tb.Fatalf("planned %d bytes, encoded %d", p.bytes, len(b))
@@ -188,8 +188,8 @@ func FuzzFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if n > len(b) {
-			t.Fatalf("read %d of %d bytes", n, len(b))
+		if n > MaxFrameBytes {
+			t.Fatalf("read %d bytes from %d", n, len(b))
 		}
 		again, _, err := decodeFrame(encodeFrame(t, m))
 		if err != nil || !sameMessage(m, again) {
@@ -204,12 +204,12 @@ func FuzzCallHead(f *testing.F) {
 	f.Add([]byte("\xff\xff\xff\xff0123456789abcdef"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c := &conn{in: bufio.NewReader(bytes.NewReader(b))}
-		kind, id, size, err := c.readCallHead()
-		if err == nil && !bytes.Equal(appendCallHead(nil, kind, id, size)[8:], b[8:callHead]) {
-			t.Fatalf("kind %d id %d size %d from % x", kind, id, size, b)
+		h, err := c.readCallHead()
+		if err == nil && !bytes.Equal(appendCallHead(nil, h.kind, h.id, h.wireBytes)[8:], b[8:callHead]) {
+			t.Fatalf("%+v from % x", h, b)
 		}
-		if err == nil && (size < 0 || size > maxBodyBytes) {
-			t.Fatalf("body of %d bytes", size)
+		if err == nil && (min(h.wireBytes, h.bodyBytes) < 0 || max(h.wireBytes, h.bodyBytes) > maxBodyBytes) {
+			t.Fatalf("body of %+v", h)
 		}
 	})
 }
@@ -234,7 +234,7 @@ func TestHello_Versions(t *testing.T) {
 	for _, c := range []struct {
 		min, max uint16
 		ok       bool
-	}{{1, 1, true}, {1, 5, true}, {0, 1, true}, {2, 5, true}, {3, 5, false}, {0, 0, false}, {5, 1, false}} {
+	}{{1, 1, true}, {1, 5, true}, {0, 1, true}, {2, 5, true}, {3, 5, true}, {4, 5, false}, {0, 0, false}, {5, 1, false}} {
 		_, err := parseHello(hello{min: c.min, max: c.max, lane: beatLane, node: 1}.append(nil))
 		if (err == nil) != c.ok {
 			t.Errorf("versions %d to %d: %v", c.min, c.max, err)

@@ -47,9 +47,11 @@ func (l lane) isSpare() bool { return l >= firstSpareLane && l < firstSpareLane+
 
 // Versions of the protocol that this build speaks. Two nodes use the highest that both speak.
 const (
-	minVersion       = 1
-	spareLaneVersion = 2
-	maxVersion       = spareLaneVersion
+	minVersion         = 1
+	spareLaneVersion   = 2
+	compressionVersion = 3
+	renewalVersion     = 3
+	maxVersion         = 3
 )
 
 const (

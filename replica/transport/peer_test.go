@@ -149,7 +149,7 @@ func TestRegister_WaitsForOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fresh := func() *conn {
 			a, _ := net.Pipe()
-			c := newConn(a, idleReadBytes)
+			c := new(Transport).newConn(a, idleReadBytes)
 			c.node, c.lane = 2, bulkLane
 			return c
 		}

@@ -60,6 +60,10 @@ func (t *Transport) Probe(ctx context.Context, node NodeID, link int, addr strin
 		pr.conn.fail(fmt.Errorf("the link has moved to %s", addr))
 		pr.conn = nil
 	}
+	if pr.conn != nil && pr.conn.needsNewKeys() {
+		pr.conn.fail(errKeysSpent)
+		pr.conn = nil
+	}
 	if pr.conn == nil {
 		c, err := p.dial(ctx, addr, firstProbeLane+lane(link))
 		if err != nil {

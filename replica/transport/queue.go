@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -25,7 +26,9 @@ const keepQueued = 4096
 type raftQueue struct {
 	budget *queueBudget
 	wake   chan struct{} // capacity 1: the lane's goroutine has something to write
-	buf    []byte        // belongs to the goroutine that is writing
+	// These two belong to the goroutine that is writing.
+	buf    []byte
+	blocks [][]byte // the compressed data of each entry of a message; nil: it is sent as it is
 
 	mu      sync.Mutex
 	c       *conn // nil: not open
@@ -151,6 +154,9 @@ func (q *raftQueue) write(c *conn) error {
 		if err == nil {
 			err = c.wire.flush()
 		}
+		if c.compressor.sample(c.wire); err == nil {
+			err = c.renewKeysIfDue()
+		}
 		q.wrote(c, batch, false)
 		if err != nil {
 			return err
@@ -163,7 +169,7 @@ func (q *raftQueue) write(c *conn) error {
 // another goroutine is writing.
 func (q *raftQueue) writeNow() bool {
 	q.mu.Lock()
-	if q.c == nil || q.writing || q.rest || q.bytes > promptBytes || len(q.waiting) == 0 {
+	if q.c == nil || q.writing || q.rest || q.bytes > promptBytes || len(q.waiting) == 0 || q.c.needsNewKeys() {
 		busy := q.writing // the writer checks the queue again when it is done
 		q.mu.Unlock()
 		return busy
@@ -179,6 +185,7 @@ func (q *raftQueue) writeNow() bool {
 	if err != nil {
 		c.fail(err)
 	}
+	c.compressor.sample(c.wire)
 	return !q.wrote(c, batch, !all)
 }
 
@@ -236,14 +243,19 @@ func (q *raftQueue) encodeOne(c *conn, one queued) (err error) {
 		}
 		return q.spill(c, flushBytes)
 	}
+	one.p.bytes -= q.compress(c, one.m.Raft.Entries)
+	defer clear(q.blocks)
 	q.buf = appendRaftHead(q.buf, one.m, one.p)
-	for _, e := range one.m.Raft.Entries {
+	for i, e := range one.m.Raft.Entries {
 		if e == nil {
 			e = new(raftpb.Entry)
 		}
-		q.buf = appendEntryHead(q.buf, e)
-		if len(e.Data) < directBytes {
-			q.buf = append(q.buf, e.Data...)
+		data := q.blocks[i]
+		if q.buf = appendEntryHead(q.buf, e, data); data == nil {
+			data = e.Data
+		}
+		if len(data) < directBytes {
+			q.buf = append(q.buf, data...)
 			if err := q.spill(c, flushBytes); err != nil {
 				return err
 			}
@@ -252,11 +264,25 @@ func (q *raftQueue) encodeOne(c *conn, one queued) (err error) {
 		if err := q.spill(c, 0); err != nil {
 			return err
 		}
-		if _, err := c.tls.Write(e.Data); err != nil {
+		if _, err := c.tls.Write(data); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// compress sets q.blocks for the entries of a message, and returns how many bytes that saves.
+func (q *raftQueue) compress(c *conn, entries []*raftpb.Entry) (saved int) {
+	q.blocks = slices.Grow(q.blocks[:0], len(entries))[:len(entries)]
+	if len(entries) == 0 || !c.compressor.begin() {
+		return 0
+	}
+	for i, e := range entries {
+		if q.blocks[i] = c.compressor.pack(e.GetData()); q.blocks[i] != nil {
+			saved += len(e.Data) - len(q.blocks[i])
+		}
+	}
+	return saved
 }
 
 // spill hands the buffer to TLS when it has more than limit bytes.

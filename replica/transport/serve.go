@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync"
+
+	"trinas/replica/internal/flow"
 )
 
 // server is the server side of one connection of the call lane.
@@ -13,7 +14,9 @@ type server struct {
 	t   *Transport
 	c   *conn
 	ctx context.Context // ends with the connection
-	buf []byte          // owned by the goroutine that is writing
+
+	writeMu sync.Mutex // held while answers are written, or the keys are renewed
+	buf     []byte
 
 	// budget bounds the memory of calls, from when a request is read until its answer is written.
 	// Each call holds the buffer of its request and one for its answer. While the budget is
@@ -23,13 +26,14 @@ type server struct {
 	mu      sync.Mutex
 	live    map[uint64]*request // unanswered and not cancelled
 	bytes   int                 // the total size of the requests in live
-	answers []*buffer
+	answers fairQueue[*buffer]
 	writing bool // a goroutine is writing answers
 	ended   bool
 }
 
 type request struct {
 	id     uint64
+	flags  byte
 	body   *buffer
 	answer int // the expected maximum size of its answer
 	held   int // the bytes that it holds in server.budget
@@ -50,24 +54,26 @@ func (t *Transport) serveCalls(c *conn) error {
 	c.fail(err)
 	s.mu.Lock()
 	s.ended = true
-	s.answers = nil
+	s.answers = fairQueue[*buffer]{}
 	s.mu.Unlock()
 	return err
 }
 
 func (s *server) read() error {
 	for {
-		kind, id, size, err := s.c.readCallHead()
-		if err != nil {
-			return err
-		}
+		h, err := s.c.readCallHead()
 		switch {
-		case kind == kindRequest:
-			err = s.accept(id, size)
-		case kind == kindCancel && size == 0:
-			s.cancel(id)
+		case err == errRenewal:
+			s.writeMu.Lock()
+			err = s.c.answerRenewal()
+			s.writeMu.Unlock()
+		case err != nil:
+		case h.kind == kindRequest:
+			err = s.accept(h)
+		case h.kind == kindCancel && h.wireBytes == 0:
+			s.cancel(h.id)
 		default:
-			err = fmt.Errorf("%w: kind %d, %d bytes instead of a request", errGarbage, kind, size)
+			err = fmt.Errorf("%w: kind %d, %d bytes instead of a request", errGarbage, h.kind, h.wireBytes)
 		}
 		if err != nil {
 			return err
@@ -77,7 +83,8 @@ func (s *server) read() error {
 
 // accept reads a request and starts a goroutine to serve it. The calling node must limit its
 // unanswered calls, and is disconnected if it does not.
-func (s *server) accept(id uint64, size int) error {
+func (s *server) accept(h callHeader) error {
+	id, size := h.id, h.bodyBytes
 	s.mu.Lock()
 	excess := len(s.live) >= maxCalls || s.bytes+size > maxCallBytes
 	_, again := s.live[id]
@@ -85,9 +92,9 @@ func (s *server) accept(id uint64, size int) error {
 	if excess || again {
 		return fmt.Errorf("%w: it sent more calls than it may, or one call twice", errGarbage)
 	}
-	r := &request{id: id, body: s.t.pool.get(size)}
+	r := &request{id: id, flags: h.flags, body: s.t.pool.get(size)}
 	r.body.b = r.body.b[:size]
-	if _, err := io.ReadFull(s.c.in, r.body.b); err != nil {
+	if err := s.c.readCallBody(h, r.body.b); err != nil {
 		return err
 	}
 	r.answer = callHead + s.t.opt.Handler.AnswerBytes(r.body.b)
@@ -148,6 +155,7 @@ func (s *server) serve(r *request) {
 		body = append(body, text[:min(len(text), maxFailureBytes)]...)
 	}
 	appendCallHead(body[:0], kind, r.id, len(body)-callHead)
+	body[callFlagsOffset] = r.flags & callHasOneImage
 	reply.b, reply.held = body, r.held
 	s.answer(r, reply)
 }
@@ -167,14 +175,13 @@ func (s *server) answer(r *request, reply *buffer) {
 		s.free(reply)
 		return
 	}
-	s.answers = append(s.answers, reply)
+	s.answers.push(reply, flow.ID{}, len(reply.b))
 	if s.writing {
 		return
 	}
 	s.writing = true
-	for len(s.answers) > 0 && !s.ended {
-		batch := s.answers
-		s.answers = nil
+	for s.answers.len() > 0 && !s.ended {
+		batch := s.answers.take(nil)
 		s.mu.Unlock()
 		err := s.write(batch)
 		s.mu.Lock()
@@ -194,12 +201,11 @@ func (s *server) free(reply *buffer) {
 }
 
 func (s *server) write(batch []*buffer) (err error) {
-	s.c.wire.hold()
-	if s.buf, err = s.c.gather(s.buf[:0], batch); err != nil {
-		return err
-	}
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	s.buf, err = s.c.writeCalls(s.buf[:0], batch)
 	for _, b := range batch {
 		s.free(b)
 	}
-	return s.c.wire.flush()
+	return err
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // Goal: the writer of a stalled connection holds little memory for abandoned calls. Method: ten
-// callers send 1 MiB each. The writer takes one batch, and then all callers cancel.
+// callers send a quarter of a batch each. The writer takes one batch, and then all callers cancel.
 func TestCaller_GivenUp(t *testing.T) {
 	q := newCaller(2, &pool{})
 	q.open(nil)
@@ -15,13 +15,13 @@ func TestCaller_GivenUp(t *testing.T) {
 	ended := make(chan error)
 	for range callers {
 		go func() {
-			_, err := q.call(ctx, [][]byte{make([]byte, 1<<20)})
+			_, err := q.call(ctx, [][]byte{make([]byte, takeBytes/4)})
 			ended <- err
 		}()
 	}
 	for {
 		q.mu.Lock()
-		n := len(q.waiting)
+		n := q.waiting.len()
 		q.mu.Unlock()
 		if n == callers {
 			break
@@ -41,8 +41,8 @@ func TestCaller_GivenUp(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, cancels := q.take(nil, nil); len(q.waiting) != 0 || len(cancels) != len(requests) {
-		t.Errorf("%d calls still wait, %d of %d are cancelled", len(q.waiting), len(cancels), len(requests))
+	if _, cancels := q.take(nil, nil); q.waiting.len() != 0 || len(cancels) != len(requests) {
+		t.Errorf("%d calls still wait, %d of %d are cancelled", q.waiting.len(), len(cancels), len(requests))
 	}
 	// A request that is larger than takeBytes forms a batch of its own.
 	go q.call(t.Context(), [][]byte{make([]byte, takeBytes+1)})

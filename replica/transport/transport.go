@@ -111,6 +111,9 @@ type Options struct {
 	// a single request of each peer, may exceed these limits.
 	QueueBytes, AnsweringBytes int
 
+	// NoCompression keeps this node from compressing what it sends on a busy link.
+	NoCompression bool
+
 	// Dial and Listener replace the TCP network, for tests and for sockets that were created
 	// elsewhere. Dial's error must match syscall.ECONNREFUSED if nothing listens at addr.
 	Dial     func(ctx context.Context, addr string) (net.Conn, error)
@@ -190,6 +193,8 @@ type Transport struct {
 	ended     atomic.Bool   // the handler was told that this is a duplicate instance
 	joins     chan struct{} // a slot per join being answered
 
+	keyLimitBytes int64 // tests lower it before SetPeers
+
 	mu               sync.RWMutex
 	closed           bool
 	open             bool // SetPeers was called, so connections are accepted
@@ -236,6 +241,7 @@ func Listen(opt Options) (*Transport, error) {
 		retired:          make(map[NodeID]<-chan struct{}),
 		incoming:         make(map[incomingKey]*conn),
 		instance:         newInstance(),
+		keyLimitBytes:    keyLimitBytes,
 		duplicates:       make(map[NodeID]*duplicateInstance),
 		loggedNonMembers: make(map[NodeID]bool),
 	}
@@ -347,7 +353,7 @@ func (t *Transport) Send(to NodeID, ms []Message) (dropped bool) {
 
 // Call sends the concatenated parts as one request, and returns the answer. The caller owns the
 // answer, and may pass it to Free. It may reuse the parts once Call has returned. Call waits while
-// the node has too many unanswered calls.
+// the node has too many unanswered calls. Concurrent calls may overtake each other.
 //
 // The error is ErrNotConnected (nothing was sent), ErrBroken (outcome unknown), ctx.Err() (outcome
 // unknown), ErrTooLarge, or the other node's *RemoteError.

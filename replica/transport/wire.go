@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -22,6 +23,7 @@ const recordHeaderBytes = 5
 // has arrived.
 type wire struct {
 	net.Conn
+	carried atomic.Int64 // the bytes that TLS has read and written
 
 	// The state for reading needs no lock, because TLS reads from one goroutine at a time.
 	in         []byte
@@ -79,6 +81,7 @@ func (w *wire) Read(p []byte) (int, error) {
 	n := copy(p, w.in[w.start:min(w.end, w.start+w.left)])
 	w.start += n
 	w.left -= n
+	w.carried.Add(int64(n))
 	return n, nil
 }
 
@@ -110,6 +113,7 @@ func (w *wire) ready() bool {
 func (w *wire) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.carried.Add(int64(len(p)))
 	if !w.holding && len(w.out) == 0 {
 		return len(p), w.send(p)
 	}
@@ -168,6 +172,21 @@ func (w *wire) flushLocked() error {
 	err := w.send(w.out)
 	w.out = w.out[:0]
 	return err
+}
+
+// unsentBytes is how much unsent data the socket of a call lane accepts. It lasts 1 ms at 1 Gbit/s.
+const unsentBytes = 128 << 10
+
+// limitUnsent makes writes wait while the socket holds unsentBytes (TCP_NOTSENT_LOWAT, tcp(7)).
+func (w *wire) limitUnsent() error {
+	if _, ok := w.Conn.(*net.TCPConn); !ok || w.raw == nil {
+		return nil
+	}
+	var set error
+	err := w.raw.Control(func(fd uintptr) {
+		set = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes)
+	})
+	return errors.Join(err, os.NewSyscallError("setsockopt TCP_NOTSENT_LOWAT", set))
 }
 
 // dialTCP is the default for Options.Dial.

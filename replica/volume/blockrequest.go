@@ -87,6 +87,14 @@ func (v *Volume) PlanFetch(limitBytes uint64) (requests []*BlockRequest) {
 	return requests
 }
 
+// Object returns the object to which all extents of the request belong, or 0 if there are several.
+func (r *BlockRequest) Object() ObjectID {
+	if slices.ContainsFunc(r.parts, func(p requestPart) bool { return p.id != r.parts[0].id }) {
+		return 0
+	}
+	return r.parts[0].id
+}
+
 // Encode reads the local data and appends the request to b.
 func (r *BlockRequest) Encode(b []byte) []byte {
 	key := make([]byte, hashKeyBytes)

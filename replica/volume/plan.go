@@ -26,6 +26,13 @@ const (
 	claimedBytes     = 4 << 20   // the object holds already. So it exists, and small files need no claim
 )
 
+// longRunBytes replaces minIndirectBytes on a disk with a slow flush, because each run takes two flushes.
+const longRunBytes = MaxIOBytes
+
+// SetSlowFlush says whether the volume's disk takes milliseconds for a flush, during which it serves no
+// other request. Scattered writes then go through the log and the page cache, where they share flushes.
+func (v *Volume) SetSlowFlush(slow bool) { v.slowFlush.Store(slow) }
+
 // maxAhead bounds the entries that are looked through for each indirect write.
 const maxAhead = 4096
 
@@ -96,7 +103,7 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 		if (r.off|r.end)%disk.BlockBytes != 0 && s.op.Kind == Write {
 			v.prefetchEdges(&s.op)
 		}
-		if r.large && s.leaveSpaceFor(r) && wanted() {
+		if r.large && s.leaveSpaceFor(r) && (!v.slowFlush.Load() || s.isInLongRun(r)) && wanted() {
 			if d := v.planWrite(e, r); d != nil {
 				s.waiting, planned = append(s.waiting, d), append(planned, d)
 			}
@@ -143,6 +150,19 @@ func (s *indirectWrites) leaveSpaceFor(r footprint) bool {
 		}
 	}
 	return stream >= streamBytes
+}
+
+// isInLongRun reports whether a write and the large ones ahead of it cover longRunBytes without a gap.
+func (s *indirectWrites) isInLongRun(r footprint) bool {
+	for grown := true; grown && r.end-r.off < longRunBytes; {
+		grown = false
+		for _, other := range s.ahead {
+			if other.large && other.file == r.file && (other.end == r.off || other.off == r.end) {
+				r.off, r.end, grown = min(r.off, other.off), max(r.end, other.end), true
+			}
+		}
+	}
+	return r.end-r.off >= longRunBytes
 }
 
 // planWrite asks the table about the write that was just decoded.

@@ -130,6 +130,7 @@ type Volume struct {
 	overflow *overflow.Buffer
 
 	indirectWrites indirectWrites
+	slowFlush      atomic.Bool // see SetSlowFlush
 	claims         claims
 
 	gate       chan struct{}   // holds one element while a checkpoint is taken or the table replaced, I/O and all

@@ -148,7 +148,7 @@ func (v *Volume) writeObject(in *inode, off uint64, data []byte) error {
 		if p.hole {
 			err = v.objects.PunchSoon(o.File, p.off, p.end)
 		} else {
-			err = writePiece(o.File, in.blocks(), data[p.off-off:p.end-off], p.off)
+			err = v.writePiece(o.File, in.blocks(), data[p.off-off:p.end-off], p.off)
 		}
 		if err == nil && !p.hole && p.end >= in.size {
 			err = v.cureLastBlock(o.File, id, data[p.off-off:p.end-off], p.end)
@@ -187,8 +187,9 @@ var directBuffers = sync.Pool{New: func() any {
 }}
 
 // writePiece writes p into an object at off; x are the file's blocks before.
-func writePiece(file *object.File, x *extent.Map, p []byte, off uint64) error {
-	if len(p) < directBytes || len(p) > MaxIOBytes || off%disk.BlockBytes != 0 || len(p)%disk.BlockBytes != 0 || x.AnyAllocated(off, off+uint64(len(p))) {
+func (v *Volume) writePiece(file *object.File, x *extent.Map, p []byte, off uint64) error {
+	if len(p) < directBytes || len(p) > MaxIOBytes || off%disk.BlockBytes != 0 || len(p)%disk.BlockBytes != 0 || x.AnyAllocated(off, off+uint64(len(p))) ||
+		v.slowFlush.Load() { // each direct write would wait for one of the log's flushes
 		_, err := file.WriteAt(p, int64(off))
 		return err
 	}

@@ -13,8 +13,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Limits of the format. A frame holds up to maxFrameBytes of records, or a single larger record. In
-// addition, it holds at most one state record for each group.
+// Limits of the format. A frame holds up to maxFrameBytes of records, more on a disk with a slow flush
+// (flushtime.go), or a single larger record. In addition, it holds at most one state record for each group.
+// Readers of all releases accept any frame that fits its segment.
 const (
 	MaxEntryBytes = 8 << 20 // the maximum length of an entry's Data; less with small segments, see Options
 	maxFrameBytes = 1 << 20

@@ -88,6 +88,7 @@ type Log struct {
 	busy         atomic.Bool   // the writer is handling a batch, and is not waiting for space
 	lacksSpace   atomic.Bool   // the writer waits for space
 	cramped      atomic.Bool   // there is no spare segment, and no space for one
+	flushes      flushMeter
 	lastWrite    atomic.Int64  // nanoseconds that the last frame took
 	durableFrame atomic.Uint64 // the number of the last frame written since Open
 	metDamage    atomic.Bool   // see MetDamage

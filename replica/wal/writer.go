@@ -8,10 +8,12 @@ import (
 	"trinas/replica/disk"
 )
 
-const keepBufferBytes = maxFrameBytes + 64<<10 // a larger buffer is not kept
+// spareBufferBytes is what the writer's full-size buffer has beyond the limit of a frame's records. A
+// larger buffer is not kept.
+const spareBufferBytes = 64 << 10
 
-// smallFrameBytes is the frame size above which the writer allocates its full-size buffer
-// (keepBufferBytes). A log that writes only small frames never needs that buffer.
+// smallFrameBytes is the frame size above which the writer allocates its full-size buffer.
+// A log that writes only small frames never needs that buffer.
 const smallFrameBytes = 128 << 10
 
 // maxInlineWriteTime limits WriteInline to fast disks. If the last frame took this long or longer,
@@ -148,7 +150,6 @@ func (l *Log) answer(items []item) {
 	}
 }
 
-func (l *Log) maxFrame() int { return int(min(maxFrameBytes, l.opt.SegmentBytes/4)) }
 func (l *Log) maxEntry() int { return int(min(MaxEntryBytes, l.opt.SegmentBytes/2)) }
 
 // check rejects an item that cannot be written to the log. Such an item is a bug in the caller. The
@@ -336,6 +337,7 @@ func (l *Log) writeFrame(recs []record, n, served int) error {
 	l.steps.Add(1)
 	took := time.Since(l.opened) - from
 	l.lastWrite.Store(int64(took))
+	l.flushes.note(n, took)
 	if l.opt.OnSync != nil {
 		l.opt.OnSync(took, n, served)
 	}
@@ -354,13 +356,12 @@ func (l *Log) awaitSpaceAfter(err error) (again bool) {
 
 // buffer returns n bytes of aligned memory. It reuses the same buffer while that is large enough.
 func (l *Log) buffer(n int) []byte {
-	if n > keepBufferBytes {
-		return disk.AlignedBytes(n)
-	}
-	switch {
+	switch full := max(l.maxFrame(), maxFrameBytes) + spareBufferBytes; {
 	case n <= len(l.w.buf):
+	case n > full:
+		return disk.AlignedBytes(n)
 	case n > smallFrameBytes:
-		l.w.buf = disk.HugeBytes(keepBufferBytes)
+		l.w.buf = disk.HugeBytes(full &^ (disk.BlockBytes - 1))
 	default:
 		l.w.buf = disk.AlignedBytes(max(2*n, 64<<10))
 	}

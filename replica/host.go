@@ -24,6 +24,7 @@ func (n *Node) groupOptions(p *pool.Pool) group.Options {
 		LogBytes: o.LogBytes, UnderWayBytes: o.UnderWayBytes, ReserveBytes: o.ReserveBytes, ResyncBytesPerSecond: o.ResyncBytesPerSecond,
 		TableBytes: o.TableBytes, LostTailWait: o.LostTailWait,
 		FallbackBytesPerSecond: o.FallbackResyncBytesPerSecond, FallbackPace: &n.links.Pace,
+		PortBytesPerSecond: o.PortBytesPerSecond, Copies: n.copies,
 		Changes: n.changes, Buffer: p.Buffer, OwnDisk: !p.IsDefault(), Log: o.Log, Applied: o.Applied, Closing: n.env.Closing(),
 		SpareBuffers: p.SpareBuffers, GuestBytes: &p.GuestBytes, ResyncPace: &p.ResyncPace, DiskHealth: p.Health,
 	}

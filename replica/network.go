@@ -48,7 +48,7 @@ func (n *Node) connect() (Network, error) {
 	}
 	return transport.Listen(transport.Options{Listen: n.opt.Listen, Listener: n.opt.Listener, BindLater: n.offline, Self: n.id,
 		Identity: n.keys.Identity().Transport(), Handler: n, Log: n.log, PeerName: n.cluster.NodeName, Join: n.membership.Admit,
-		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes)})
+		QueueBytes: int(n.opt.QueueBytes), AnsweringBytes: int(n.opt.AnsweringBytes), NoCompression: n.opt.NoCompression})
 }
 
 // network is the transport as the parts of the node use it. Its Raft messages pass the incarnation

@@ -15,6 +15,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/copies"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/diskspace"
@@ -87,6 +88,7 @@ type Node struct {
 
 	// All groups share these.
 	changes *group.RecentWrites
+	copies  *copies.Store // of the writes that the groups expect in appends
 	opened  *volume.OpenObjectLimit
 
 	// primaries maps each volume without a local replica to the node that last served it.

@@ -10,6 +10,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/copies"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/eviction"
@@ -91,6 +92,7 @@ func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error)
 		volumeSpace:  knownSpace{by: map[volume.ID]volume.Space{}},
 		speed:        slowlog.Detector{Every: opt.Heartbeat},
 		changes:      group.NewChanges(opt.Clock()),
+		copies:       copies.NewStore(int(opt.inFlightBytes())),
 	}
 	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Diskless: diskless != nil,
 		Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})

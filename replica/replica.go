@@ -108,7 +108,7 @@ type Options struct {
 	// are written to disk twice. So do the merges of this node's volumes, on all their replicas.
 	LogAll bool
 	// UnderWayBytes limits each group's proposals in flight, from acceptance until apply. Up to
-	// half as much is sent ahead to one replica. The default is 32 MiB.
+	// half as much is sent ahead to one replica. It also limits the node's copies of forwarded writes. The default is 32 MiB.
 	UnderWayBytes int64
 	// ReceivedBytes limits the entries from other nodes that wait for this node's log. The default
 	// is 32 MiB.
@@ -150,6 +150,12 @@ type Options struct {
 	// OpenObjects limits how many files of volumes are kept open. Each uses up to three
 	// descriptors. The default is 65536.
 	OpenObjects int
+
+	// PortBytesPerSecond is the speed of the network port that leads to the other nodes. Primaries avoid a
+	// port that is much slower than the others. 0 means unknown.
+	PortBytesPerSecond int64
+	// NoCompression keeps this node from compressing the data that it sends over a busy link.
+	NoCompression bool
 
 	// FallbackResyncBytesPerSecond limits the combined rate of this node's resyncs over fallback
 	// links. 0 means no limit.

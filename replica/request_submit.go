@@ -10,6 +10,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/flow"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/request"
@@ -182,7 +183,15 @@ func (n *Node) send(ctx context.Context, to *target, try int, op *volume.Op, enc
 		// Without a replica this node does not learn of elections.
 		defer context.AfterFunc(n.links.Responds(primary), cancel)()
 	}
-	to.hint, err = n.forward(ctx, primary, to.vol, *enc, op, res)
+	if op.Kind == volume.Write || op.Kind.ReadsData() {
+		ctx = flow.With(ctx, flow.ID{Volume: uint64(to.vol), File: uint64(op.File)})
+	}
+	if g != nil {
+		to.hint, err = g.Forward(ctx, to.view, *enc, op, res)
+	} else {
+		to.hint, err = group.Forward(ctx, n.net, primary, to.vol, *enc, op, res)
+	}
+	n.logForwardError(err, primary, to.vol)
 	if err == nil && g == nil && !remembered {
 		n.primaries.Store(to.vol, primary)
 	}
@@ -232,14 +241,12 @@ func (n *Node) someReplica(replicas []uint64, try int) uint64 {
 	return good[try%len(good)]
 }
 
-// forward forwards op to another node and logs unexpected errors.
-func (n *Node) forward(ctx context.Context, primary uint64, vol volume.ID, enc []byte, op *volume.Op, res *volume.Result) (hint uint64, err error) {
-	hint, err = group.Forward(ctx, n.net, primary, vol, enc, op, res)
+// logForwardError logs the error of a forwarded operation, if it is unexpected.
+func (n *Node) logForwardError(err error, primary uint64, vol volume.ID) {
 	switch {
 	case call.IsRemote(err):
 		n.log.Warn("a node could not carry out an operation", "event", "operation-refused", "peer", n.cluster.NodeName(primary), "volume", n.cluster.VolumeName(vol), "err", err)
 	case errors.Is(err, group.ErrGarbled):
 		n.log.Error("a node's answer cannot be decoded", "event", "answer-garbled", "peer", n.cluster.NodeName(primary), "volume", n.cluster.VolumeName(vol), "err", err)
 	}
-	return hint, err
 }

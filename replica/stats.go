@@ -152,7 +152,8 @@ type QueuedRequests struct {
 	Path   text.Name `json:"path"` // "": the node's own work, such as a merge
 	// Reason is "log" (it has as much in flight as it may), "share" (so has the file), "merge",
 	// "repair", "space", "discards" (the file system has yet to free earlier ones), "disk" (the
-	// replicas' disks have a backlog of writes) or "snapshot" (Node.SnapshotAcross).
+	// replicas' disks have a backlog of writes), "replica" (one has to catch up with the large writes) or
+	// "snapshot" (Node.SnapshotAcross).
 	Reason    string  `json:"reason"`
 	Requests  int     `json:"requests"`
 	OldestSec float64 `json:"oldest_sec"`

@@ -11,6 +11,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/link"
+	"trinas/replica/internal/remote"
 )
 
 // transferPatience is longer than a replica needs to catch up after a restart, and longer than a
@@ -82,6 +83,29 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 			return fmt.Errorf("make %q the primary of volume %q: %w", node, name, err)
 		}
 	}
+}
+
+// ChoosePrimary is Transfer for an admin's choice. A named node then stays the primary until a fault or
+// the next transfer, wherever the requests come from. A node of a release up to 0.5.0 does not.
+func (n *Node) ChoosePrimary(ctx context.Context, name, node string) error {
+	if err := n.Transfer(ctx, name, node); err != nil || node == "" {
+		return err
+	}
+	v, err := n.cluster.FindVolume(ctx, name)
+	if err != nil {
+		return err
+	}
+	s := n.cluster.State()
+	i := slices.IndexFunc(s.Nodes, func(m cluster.Member) bool { return m.Name == node })
+	if stay := group.StayCall(uint64(v.ID)); node == n.Name() {
+		_, err = n.Call(ctx, n.id, stay, nil)
+	} else if i >= 0 {
+		_, err = n.net.Call(ctx, s.Nodes[i].ID, stay)
+	}
+	if err != nil && !errors.Is(err, remote.ErrUnknownCall) {
+		return fmt.Errorf("node %q is the primary of volume %q, but may not stay so: %w; run the command again", node, name, err)
+	}
+	return nil
 }
 
 // primaryOf returns the leader of a volume according to the local replica or, without one, the

@@ -77,7 +77,8 @@ type Node struct {
 type Peer struct {
 	Listen    string `toml:"listen"`
 	Advertise string `toml:"advertise"` // "": found out by AdvertiseAddress
-	Network   string `toml:"network"`   // in CIDR notation; "": none
+	Compress  bool   `toml:"compress"`
+	Network   string `toml:"network"` // in CIDR notation; "": none
 
 	// Fallback lists "IP:port" or FallbackCorosync. It is a pointer so that Peer stays comparable,
 	// as it was released.
@@ -222,7 +223,7 @@ func Default() Config {
 		LogLevel:   "info",
 		Control:    Control{Socket: Socket},
 		Node:       Node{StartupWait: Duration(10 * time.Minute), ShutdownWait: Duration(5 * time.Minute)},
-		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Fallback: &[]string{FallbackCorosync}},
+		Peer:       Peer{Listen: "0.0.0.0:" + PeerPort, Compress: true, Fallback: &[]string{FallbackCorosync}},
 		NFS:        NFS{Listen: Addresses{"127.0.0.1:2049"}, PrivilegedPorts: true, Portmap: PortmapAuto, MaxConnections: 2048},
 		NBD:        NBD{Socket: "/run/trinas-nbd.sock"},
 		Log:        Log{Limit: Auto, Segment: 64 * MiB, Cache: 32 * MiB, LargeOnce: true, StuckAfter: Duration(5 * time.Second)},

@@ -31,6 +31,9 @@ func (s *Server) volumeRoutes(mux *http.ServeMux) {
 		return none{}, agent.ForceDeleteVolume(r.ctx, r.name)
 	})
 	serve(mux, postPrimary, s.agent.Cluster, func(c Cluster, r request, in primaryRequest) (none, error) {
+		if chooser, ok := c.(primaryChooser); ok {
+			return none{}, chooser.ChoosePrimary(r.ctx, r.name, in.Node)
+		}
 		return none{}, c.Transfer(r.ctx, r.name, in.Node)
 	})
 	serve(mux, postMove, s.agent.Cluster, func(c Cluster, r request, in moveRequest) (none, error) {
@@ -95,3 +98,10 @@ func (s *Server) createWithTrash(ctx context.Context, c Cluster, req volumeReque
 	}
 	return v, nil
 }
+
+// primaryChooser is an optional extension of Cluster, which keeps a primary where an admin has put it.
+type primaryChooser interface {
+	ChoosePrimary(ctx context.Context, volume, node string) error
+}
+
+var _ primaryChooser = (*replica.Node)(nil)

@@ -30,6 +30,7 @@ func wordings() []wording {
 		{"primary", "Node {primary} became the primary of the cluster state[ after {took} without one]", []string{"term", "group"}},
 		{"primary-follows", "The primary of volume {volume} moved to {peer}, which sends most of its requests", nil},
 		{"primary-spread", "The primary of volume {volume} is moving to {peer}, which leads fewer busy volumes", nil},
+		{"primary-faster-port", "The primary of volume {volume} is moving to {peer}, which has a faster network port", nil},
 		{"primary-reelected", "A hand-over of volume {volume} has failed, and its primary stands for election again", nil},
 		{"peer-up", "The connection to {peer} is up[ again after {took}]", nil},
 		{"peer-down", "The connection to {peer} was lost", []string{"refused"}},

@@ -28,6 +28,12 @@ func volumeEvents() []Event {
 				"use the volume, so the move costs its guests nothing.",
 		},
 		{
+			Name: "primary-faster-port", ID: "1bdd26a91d074f629a6aee728002d297", Level: slog.LevelInfo,
+			Text: "A volume's primary is moving to a node with a faster network port",
+			Meaning: "The primary's port carries the writes of all nodes, and this node's has less than half the speed " +
+				"of that node's. trinas volume primary overrides the choice.",
+		},
+		{
 			Name: "primary-reelected", ID: "7ba9d5713dd24b1795b3443b5ce868b0", Level: slog.LevelInfo,
 			Text: "A primary stands for election again after a failed hand-over",
 			Meaning: "It gave up its lease for the hand-over, so each read has had to wait for the other nodes. The election " +

@@ -57,7 +57,7 @@ func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int) (admit
 // QueuedRequests describes the requests for one file that wait for admission to the log.
 type QueuedRequests struct {
 	File     volume.FileID
-	Reason   string // "log", "share", "merge", "repair", "space", "discards", "disk" or "snapshot"
+	Reason   string // "log", "share", "merge", "repair", "space", "discards", "disk", "replica" or "snapshot"
 	Requests int
 	Oldest   time.Duration
 }
@@ -104,9 +104,12 @@ func (g *Group) HasSmallWrites() bool { return g.largeInARow.Load() < largeAlone
 // largeTarget returns the latency that large operations may have. It allows for that of the disk and
 // the network, which is no reason to admit fewer.
 func (g *Group) largeTarget() time.Duration {
+	flush := g.wal.FlushTime()
 	if idle := g.proposed.queue.IdleLatency(); idle > 0 && g.HasSmallWrites() {
-		return mixedTime + 3*idle // an indirect write needs up to three syncs
+		// An indirect write needs up to three syncs. If the log's disk is the limit, its frames may grow until
+		// they spend most of their time on data, and not on the flush.
+		return mixedTime + 3*max(idle, min(g.wal.LastWrite(), 3*flush))
 	}
 	// These times grow with the batches, which therefore reach their full size.
-	return largeTime + 2*(g.wal.LastWrite()+time.Duration(g.indirectWrites.took.Load()))
+	return largeTime + flush + 2*(g.wal.LastWrite()+time.Duration(g.indirectWrites.took.Load()))
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"trinas/replica/internal/copies"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -16,6 +17,9 @@ import (
 // below are sizes in bytes.
 //
 //	do       | kind 1 | group 8 | operation ... |   ->  | status 1 | primary 8 | result ... |
+//	copied   | kind 1 | group 8 | token 16 | third 8 | operation ... |  ->  the same
+//	keep     | kind 1 | group 8 | token 16 | operation ... |            ->  empty
+//	stay     | kind 1 | group 8 |                   ->  empty
 //	propose  | kind 1 | group 8 | entry ... |       ->  | status 1 | primary 8 | index 8 | errno 2 |
 //	transfer | kind 1 | group 8 | to 8 |            ->  empty
 //	index    | kind 1 | group 8 |                   ->  | status 1 | primary 8 | index 8 |
@@ -24,7 +28,7 @@ import (
 //	entries  | kind 1 | group 8 | least 8 | index 8 | term 8 |   ->  see answerEntries
 //	blocks   | kind 1 | group 8 | least 8 | volume.BlockRequest ... |  ->  its answer, without checksums
 //	checked  the same                                             ->  its answer, with checksums
-//	grant    | kind 1 | group 8 | reads 8 |         ->  | status 1 | primary 8 | index 8 |
+//	grant    | kind 1 | group 8 | zero 8 |          ->  | status 1 | primary 8 | index 8 |
 //
 // The leader stamps an operation with the time. In a forwarded operation, the time field carries
 // externalTime if Op.External is set, and 0 otherwise. Leaders of older versions ignore it.
@@ -39,6 +43,9 @@ const (
 	callEntries  = 19 // so are 17 and 18
 	callBlocks   = 20
 	callChecked  = 24 // 21 to 23 are calls to the node
+	callDoCopied = 28 // so are 25 to 27
+	callKeep     = 29
+	callStay     = 30
 
 	CallHeadBytes   = 9
 	answerHeadBytes = 9
@@ -53,6 +60,8 @@ const (
 	// version at commit 3a326a4 sends statusNotPrimary instead, and reads this status as
 	// statusNotPrimary.
 	statusNotSent = 2
+	// statusReferenced is statusDone for a copied write whose append may refer to the copy.
+	statusReferenced = 3
 )
 
 // ErrNoGroup is returned for a call to a group that has no member on this node. Calls that the
@@ -62,7 +71,8 @@ var ErrNoGroup = errors.New("the volume has no replica in service here")
 // IsCall reports whether calls of this kind are addressed to a group and handled by Answer.
 func IsCall(kind byte) bool {
 	switch kind {
-	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant, callEntries, callBlocks, callChecked:
+	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant, callEntries, callBlocks, callChecked,
+		callDoCopied, callKeep, callStay:
 		return true
 	}
 	return false
@@ -73,6 +83,9 @@ func IsCall(kind byte) bool {
 func TransferCall(group, to uint64) []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64([]byte{callTransfer}, group), to)
 }
+
+// StayCall encodes a call that tells a group's leader that an admin has chosen it (follow.go).
+func StayCall(group uint64) []byte { return binary.LittleEndian.AppendUint64([]byte{callStay}, group) }
 
 // Answer handles a call from the node from and appends the response to reply. find returns this
 // node's member of a group, or nil if there is none.
@@ -85,7 +98,7 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	volumes := req[0] != callPropose && req[0] != callTransfer && req[0] != callIndex
 	if there := g != nil && (g.Volume != nil || !volumes); !there {
 		switch req[0] {
-		case callDo:
+		case callDo, callDoCopied:
 			return appendHead(reply, statusNotSent, 0), nil
 		case callPropose, callIndex, callGrant:
 			return appendHead(reply, statusNotPrimary, 0), nil
@@ -94,7 +107,14 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	}
 	switch {
 	case req[0] == callDo:
-		return g.answerDo(ctx, body, reply)
+		return g.answerDo(ctx, body, reply, nil)
+	case req[0] == callDoCopied && len(body) >= copiedWriteBytes:
+		return g.answerDo(ctx, body[copiedWriteBytes:], reply, decodeCopiedWrite(from, body))
+	case req[0] == callKeep && len(body) >= copies.TokenBytes:
+		return g.answerKeep(copies.Token(body), body[copies.TokenBytes:], reply)
+	case req[0] == callStay:
+		g.stay()
+		return reply, nil
 	case req[0] == callPropose:
 		return g.answerPropose(ctx, body, reply)
 	case req[0] == callIndex:
@@ -112,7 +132,7 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	case req[0] == callChecked && len(body) >= 8:
 		return g.answerChecked(ctx, from, word(body), body[8:], reply)
 	case req[0] == callGrant && len(body) == 8:
-		return g.answerGrant(from, word(body), reply), nil
+		return g.answerGrant(from, reply), nil
 	}
 	return nil, errors.New("call has the wrong length")
 }
@@ -126,6 +146,8 @@ func AnswerBytes(req []byte) int {
 	switch body := req[CallHeadBytes:]; req[0] {
 	case callDo:
 		return answerHeadBytes + volume.AnswerBytes(body)
+	case callDoCopied:
+		return answerHeadBytes + volume.AnswerBytes(body[min(copiedWriteBytes, len(body)):])
 	case callTable:
 		return 16 + tableChunkBytes
 	case callEntries:
@@ -144,13 +166,14 @@ func appendHead(reply []byte, status byte, primary uint64) []byte {
 	return binary.LittleEndian.AppendUint64(append(reply, status), primary)
 }
 
-func (g *Group) answerDo(ctx context.Context, enc, reply []byte) ([]byte, error) {
+// answerDo executes a forwarded operation. copied is nil unless other members have copies of it.
+func (g *Group) answerDo(ctx context.Context, enc, reply []byte, copied *copiedWrite) ([]byte, error) {
 	var op volume.Op
 	if err := op.Decode(enc); err != nil {
 		return nil, err
 	}
 	op.External = op.Time == externalTime
-	g.senders.note(uint64(op.Node), 1)
+	g.senders.note(uint64(op.Node), len(enc))
 	if op.Kind.ReadsData() { // read directly into the reply, leaving space for the headers
 		count := int(min(op.Count, volume.MaxIOBytes))
 		reply = slices.Grow(reply, answerHeadBytes+volume.MaxResultHeadBytes+count)
@@ -158,12 +181,15 @@ func (g *Group) answerDo(ctx context.Context, enc, reply []byte) ([]byte, error)
 		op.Data = reply[at : at : at+count]
 	}
 	var res volume.Result
-	if err := g.Serve(ctx, &op, enc, &res); err != nil {
+	if err := g.serve(ctx, &op, enc, &res, copied); err != nil {
 		status := byte(statusNotPrimary)
 		if errors.Is(err, ErrNotSent) {
 			status = statusNotSent
 		}
 		return appendHead(reply, status, g.Leader()), nil
+	}
+	if copied != nil && copied.referenced {
+		return res.Encode(appendHead(reply, statusReferenced, g.self)), nil
 	}
 	return res.Encode(appendHead(reply, statusDone, g.self)), nil
 }
@@ -194,40 +220,45 @@ var ErrGarbled = errors.New("the answer cannot be decoded")
 // again. hint is the leader as far as the other node knows.
 func Forward(ctx context.Context, net Network, primary uint64, vol volume.ID, enc []byte, op *volume.Op,
 	res *volume.Result) (hint uint64, err error) {
+	head := binary.LittleEndian.AppendUint64(append(make([]byte, 0, CallHeadBytes), callDo), uint64(vol))
+	hint, _, err = forward(ctx, net, primary, head, enc, op, res)
+	return hint, err
+}
+
+// forward is Forward for a call that begins with head. referenced reports statusReferenced.
+func forward(ctx context.Context, net Network, primary uint64, head, enc []byte, op *volume.Op,
+	res *volume.Result) (hint uint64, referenced bool, err error) {
 	if op.External {
 		volume.StampTime(enc, externalTime, false)
 	} else {
 		volume.StampTime(enc, 0, false) // clear any time that this node stamped as leader
 	}
-	var head [CallHeadBytes]byte
-	head[0] = callDo
-	binary.LittleEndian.PutUint64(head[1:], uint64(vol))
-	answer, err := net.Call(ctx, primary, head[:], enc)
+	answer, err := net.Call(ctx, primary, head, enc)
 	var remote *transport.RemoteError
 	switch {
 	case errors.Is(err, transport.ErrNotConnected):
-		return 0, ErrNotSent
+		return 0, false, ErrNotSent
 	case errors.As(err, &remote):
-		return 0, fmt.Errorf("%w: %w", ErrNotPrimary, err)
+		return 0, false, fmt.Errorf("%w: %w", ErrNotPrimary, err)
 	case err != nil || len(answer) < answerHeadBytes:
-		return 0, ErrNotPrimary
+		return 0, false, ErrNotPrimary
 	}
-	hint = binary.LittleEndian.Uint64(answer[1:])
-	switch answer[0] {
-	case statusDone:
+	status, hint := answer[0], binary.LittleEndian.Uint64(answer[1:])
+	switch status {
+	case statusDone, statusReferenced:
 	case statusNotSent:
-		return hint, ErrNotSent
+		return hint, false, ErrNotSent
 	default:
-		return hint, ErrNotPrimary
+		return hint, false, ErrNotPrimary
 	}
 	if err := res.Decode(answer[answerHeadBytes:]); err != nil {
-		return 0, fmt.Errorf("%w: %w: %w", ErrNotPrimary, ErrGarbled, err)
+		return 0, false, fmt.Errorf("%w: %w: %w", ErrNotPrimary, ErrGarbled, err)
 	}
 	if op.Kind.ReadsData() && cap(op.Data) >= len(res.Data) {
 		res.Data = append(op.Data[:0], res.Data...)
 		net.Free(answer) // no other field of res refers to this memory
 	}
-	return primary, nil
+	return primary, status == statusReferenced, nil
 }
 
 // Propose appends an entry to the group's log, and may be called on any member. It returns the

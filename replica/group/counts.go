@@ -12,7 +12,6 @@ type counters struct {
 	commits     latency.Histogram
 	reads       atomic.Uint64
 	near        atomic.Uint64 // follower reads served by this member
-	told        atomic.Uint64 // as leader: reads that followers served under its read leases
 	leaseMisses atomic.Uint64
 	primaries   atomic.Uint64
 	resyncs     atomic.Uint64

@@ -45,9 +45,8 @@ const (
 type followerReads struct {
 	grant  atomic.Pointer[heldReadLease] // the latest read lease; nil if there has been none
 	asking atomic.Bool
-	again  atomic.Int64  // no read lease is requested before this time of the group's clock
-	last   atomic.Int64  // when the last read arrived
-	untold atomic.Uint64 // reads served here and not yet reported to the leader
+	again  atomic.Int64 // no read lease is requested before this time of the group's clock
+	last   atomic.Int64 // when the last read arrived
 }
 
 // heldReadLease is a read lease as the follower holds it. It is immutable.
@@ -81,7 +80,6 @@ func (g *Group) FollowerRead(ctx context.Context, op *volume.Op, res *volume.Res
 		return false
 	}
 	res.Obj = volume.WCC{}
-	n.untold.Add(1)
 	g.count.near.Add(1)
 	return true
 }
@@ -113,14 +111,13 @@ func (g *Group) askGrant() {
 	ctx, cancel := context.WithTimeout(g.ctx, grantTime) // the lease would have expired by then
 	defer cancel()
 	grant := &heldReadLease{number: g.opt.Changes.ask()}
-	asked, reads := g.opt.Clock(), n.untold.Swap(0)
+	asked := g.opt.Clock()
 	grant.until = asked + grantTime - grantTime/driftMargin
 	n.again.Store(int64(asked + readLeaseRenewInterval))
 
-	call := binary.LittleEndian.AppendUint64([]byte{callGrant}, g.ID)
-	answer, err := g.net.Call(ctx, g.Leader(), binary.LittleEndian.AppendUint64(call, reads))
+	// A leader up to release 0.5.0 takes the number for reads that should attract it.
+	answer, err := g.net.Call(ctx, g.Leader(), g.newCall(callGrant, 0))
 	if err != nil {
-		n.untold.Add(reads)
 		if _, is := errors.AsType[*transport.RemoteError](err); is {
 			n.again.Store(int64(asked + readLeaseUnsupportedRetry))
 		}

@@ -30,6 +30,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"trinas/replica/internal/backlog"
+	"trinas/replica/internal/copies"
 	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
@@ -129,6 +130,7 @@ type Group struct {
 	bursts     bursts
 	uncounted  uncounted
 	senders    senders
+	traffic    traffic
 	marks      commitHistory
 	appended   appendHistory
 	reads      readQueue
@@ -152,9 +154,11 @@ type Group struct {
 	applyPlace        applyPlace // accessed only by the node's tick
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads
+	forwarding        forwarding
 	readBuffers       sync.Pool // of *[]byte, for queryOwnDisk
 
 	view           atomic.Pointer[View]
+	chosen         atomic.Pointer[View] // the leadership that an admin has asked for (follow.go)
 	entered        atomic.Pointer[promotedVoters]
 	voters         atomic.Pointer[quorum.Voters] // see Voters
 	electionWait   atomic.Pointer[ElectionWait]
@@ -238,6 +242,11 @@ type Options struct {
 	// FallbackBytesPerSecond limits the combined rate of this node's resyncs over fallback links.
 	FallbackBytesPerSecond int64
 	FallbackPace           *RateLimiter
+
+	// PortBytesPerSecond is the speed of this node's network port, or 0 if that is unknown.
+	PortBytesPerSecond int64
+	// Copies holds the writes that this node expects in an append. With nil, the group has its own.
+	Copies *copies.Store
 
 	Changes *RecentWrites // this node's recent writes; required for volumes
 	Buffer  Buffer        // the buffer for indirect writes to this volume's disk; required for volumes
@@ -341,6 +350,9 @@ func Open(c Config) (*Group, error) {
 	id, name, self, opt, log, sm, host := c.ID, c.Name, c.Self, c.Options, c.Log, c.Machine, c.Host
 	opt.ResyncPace = cmp.Or(opt.ResyncPace, &RateLimiter{})
 	opt.DiskHealth = cmp.Or(opt.DiskHealth, diskhealth.NewMonitor())
+	if opt.Copies == nil {
+		opt.Copies = copies.NewStore(int(opt.inFlightBytes()))
+	}
 	g := &Group{
 		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host, knowsLocalMerges: c.KnowsLocalMerges,
 		appliesLocalMerges: c.AppliesLocalMerges,

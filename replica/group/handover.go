@@ -168,7 +168,7 @@ const applyLagScore = 1000
 // chooseTransferTarget chooses the target of a leadership transfer among the other voters that fit accepts. A
 // candidate must be connected and replicating, and must have synced nearly as much as the most
 // advanced candidate (closeEntries). Among those, one that lags in applying comes last. Otherwise the
-// lowest load score wins, and then the highest synced index. It returns 0 if there is no candidate.
+// lowest load score wins, in which a slow port outweighs a busy node, and then the highest synced index. It returns 0 if there is no candidate.
 // Only the owner of the Raft loop may call it.
 func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 	st := g.raft.Status()
@@ -193,6 +193,9 @@ func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 		score := g.loadScore(id)
 		if g.member(id).leadership.applyLags {
 			score += applyLagScore
+		}
+		if g.hasSlowerPort(id) {
+			score += fitScore + 1
 		}
 		if score < least || score == least && match > st.Progress[best].Match {
 			best, least = id, score

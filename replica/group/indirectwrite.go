@@ -69,7 +69,11 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	}
 	q := &g.indirectWrites
 	q.entries = appendEntries(q.entries[:0], entries)
-	indirectWrites := g.Volume.Plan(q.entries, func() bool { return g.hostFreeSpace().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites() })
+	slowFlush := slices.ContainsFunc(q.entries, isLarge) && g.measureFlush()
+	indirectWrites := g.Volume.Plan(q.entries, func() bool {
+		// Beside small writes the batches stay small, and each takes two flushes more than the log does.
+		return !(slowFlush && g.HasSmallWrites()) && g.hostFreeSpace().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites()
+	})
 	clear(q.entries)
 	if n := len(indirectWrites); n > 0 {
 		g.earlyApply.await(indirectWrites[n-1].Index())
@@ -77,6 +81,19 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 		q.took.Store(0)
 	}
 	return indirectWrites
+}
+
+func isLarge(e volume.Entry) bool { return len(e.Data) >= admit.LargeBytes }
+
+// measureFlush reports whether the volume's disk has a slow flush, and tells the volume. Only the log's disk
+// gets enough small synced writes for a measurement. On another one, a flush takes at least a seek.
+func (g *Group) measureFlush() (slow bool) {
+	took := g.wal.FlushTime()
+	if g.opt.OwnDisk {
+		_, took = g.Volume.WritebackBacklog()
+	}
+	g.Volume.SetSlowFlush(took >= wal.SlowFlush)
+	return took >= wal.SlowFlush
 }
 
 func appendEntries(to []volume.Entry, entries []*raftpb.Entry) []volume.Entry {

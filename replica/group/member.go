@@ -34,6 +34,12 @@ type memberLeadership struct {
 	backlog     backlog.Report // backlog.go
 	applyLags   bool           // lag.go
 	diskStalled bool           // owndisk.go
+	keepsCopies bool           // it understands references (references.go)
+	// portBytesPerSecond is the speed of its network port, or 0 if that is unknown.
+	portBytesPerSecond int64
+
+	references []pendingReference // by index
+	traffic    memberTraffic
 
 	// slowLog is set if it has reported a slow log. Its log is known to be fast only if logReported
 	// is set too.

@@ -31,6 +31,10 @@ type proposal struct {
 	data []byte // the entry; from admission on a copy, which may become part of the log
 	only *View  // the only leadership in which it may be appended; nil: any
 
+	// The holders have a copy of data, and get reference instead (references.go). 0 stands for none.
+	reference []byte
+	holders   [2]uint64
+
 	// cancelled is closed when the proposer gives up. From then on the entry is no longer appended.
 	cancelled <-chan struct{}
 	onEnd     func() // if not nil, it is called once the outcome is known; it must not block

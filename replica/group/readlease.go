@@ -113,11 +113,8 @@ func (g *Group) awaitGrants(ctx context.Context, op *volume.Op) (v *View, done f
 	return v, g.grantedReadLeases.end, nil
 }
 
-// answerGrant answers a follower's request for a read lease. reads is the number of reads that the
-// follower has served since its last request.
-func (g *Group) answerGrant(from, reads uint64, reply []byte) []byte {
-	g.senders.note(from, reads)
-	g.count.told.Add(reads)
+// answerGrant answers a follower's request for a read lease.
+func (g *Group) answerGrant(from uint64, reply []byte) []byte {
 	index, ok := g.grant(from)
 	if !ok {
 		return appendHead(reply, statusNotPrimary, g.Leader())

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"trinas/replica/internal/flow"
 	"trinas/replica/internal/remote"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -351,7 +352,11 @@ func nextBatchBytes(bytes uint64, took time.Duration) uint64 {
 
 func (r *resyncer) fetchBlocks(request *volume.BlockRequest) (doneBytes, receivedBytes uint64, err error) {
 	call, store := request.Encode(r.newCall(callChecked, r.applied.get())), request.StoreChecked
-	answer, err := r.callLeader(r.ctx, call)
+	ctx := r.ctx
+	if id := request.Object(); id != 0 {
+		ctx = flow.With(ctx, flow.ID{Volume: r.ID, File: uint64(id)})
+	}
+	answer, err := r.callLeader(ctx, call)
 	if errors.Is(err, remote.ErrUnknownCall) { // the leader is of release 0.3.0 or older
 		call[0], store = callBlocks, request.Store
 		answer, err = r.callLeader(r.ctx, call)

@@ -19,15 +19,20 @@ import (
 // other one never does, so it cannot overtake a later mutation. For a mutation, enc is the encoding
 // of op. The caller may reuse enc after Serve returns.
 func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
+	return g.serve(ctx, op, enc, res, nil)
+}
+
+// serve is Serve for an operation of which other members may have copies.
+func (g *Group) serve(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result, copied *copiedWrite) error {
 	if op.Kind.Mutates() {
-		return g.mutate(ctx, op, enc, res)
+		return g.mutate(ctx, op, enc, res, copied)
 	}
 	return g.queryAsLeader(ctx, op, res)
 }
 
 // mutate replicates op through the log. It returns once op is applied locally, which implies that
 // it is durable on a majority.
-func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
+func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result, copied *copiedWrite) error {
 	if g.view.Load().Leader != g.self || g.host.AwaitsFence() {
 		return ErrNotSent
 	}
@@ -74,6 +79,7 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		}
 		g.Stamp(entry)
 		p := newProposal(entry)
+		copied.attach(p, enc)
 		p.only, p.ticket = only, ticket
 		p.onEnd, endFenceChange = endFenceChange, nil
 		if err := g.awaitAdmitted(ctx, p); err != nil {

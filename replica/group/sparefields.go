@@ -17,6 +17,9 @@ import (
 //	message             sender       field       value                         explained in
 //	append              leader       Context     an earlier entry's checksum   divergence.go
 //	heartbeat           leader       RejectHint  1: commits are stalled        links.go
+//	  to a data member  leader       Index       the least size for a copy     forward.go
+//	                                 LogTerm     the third member
+//	                                 Vote        1: push to it
 //	  to a witness      leader       LogTerm     the position's Number         witnessposition.go
 //	                                 Index       the position's Index
 //	                                 Vote        the leader, if it is open
@@ -25,6 +28,8 @@ import (
 //	                                 Index       its time for a seek, in ns
 //	                                 Vote        1: it lags in applying        lag.go
 //	                                             2: its disk is stalled        owndisk.go
+//	                                 Commit      1 + its port's bytes a second follow.go
+//	                                             if set, it keeps copies       references.go
 //	                    witness      RejectHint  the nodes that it reaches     split.go
 //	                                 LogTerm     its durable position's Number witnessposition.go
 //	granted vote        witness      RejectHint  the nodes that it reaches     split.go
@@ -54,6 +59,29 @@ func prevChecksumIn(m *raftpb.Message) (index uint64, crc uint32, ok bool) {
 func putCommitsStalled(m *raftpb.Message) { m.RejectHint = proto.Uint64(1) }
 
 func commitsStalledIn(m *raftpb.Message) bool { return m.GetRejectHint() != 0 }
+
+// putAdvice adds nothing for the zero advice, which is also that of a witness.
+func putAdvice(m *raftpb.Message, a forwardingAdvice) {
+	if a.leastBytes != 0 {
+		m.Index, m.LogTerm = proto.Uint64(a.leastBytes), proto.Uint64(a.third)
+	}
+	if a.push {
+		m.Vote = proto.Uint64(1)
+	}
+}
+
+func adviceIn(m *raftpb.Message) forwardingAdvice {
+	return forwardingAdvice{leastBytes: m.GetIndex(), third: m.GetLogTerm(), push: m.GetVote() == 1}
+}
+
+func putPortSpeed(m *raftpb.Message, bytesPerSecond int64) {
+	m.Commit = proto.Uint64(1 + uint64(bytesPerSecond))
+}
+
+// portSpeedIn returns a speed of 0 if that is unknown. stated is false for a release up to 0.5.0.
+func portSpeedIn(m *raftpb.Message) (bytesPerSecond int64, stated bool) {
+	return int64(max(m.GetCommit(), 1) - 1), m.GetCommit() != 0
+}
 
 func putWitnessPosition(m *raftpb.Message, k WitnessPosition) {
 	m.LogTerm, m.Index = proto.Uint64(k.Number), proto.Uint64(k.Index)

@@ -58,6 +58,7 @@ func (g *Group) step(e *event) {
 		if m.GetTerm() >= g.term {
 			g.lease.promise(from, m.GetTerm(), e.round, g.when(e))
 			g.resync.awaited.Store(commitsStalledIn(m))
+			g.hearAdvice(m)
 		}
 	case raftpb.MsgHeartbeatResp:
 		if v := g.view.Load(); v.Leader == g.self && m.GetTerm() == v.Term {
@@ -74,6 +75,7 @@ func (g *Group) step(e *event) {
 				g.hearCost(m, now)
 				sender.leadership.backlog, sender.leadership.applyLags = backlogIn(m), applyLagsIn(m)
 				sender.leadership.diskStalled = diskStalledIn(m)
+				sender.leadership.portBytesPerSecond, sender.leadership.keepsCopies = portSpeedIn(m)
 			}
 		}
 	}
@@ -144,6 +146,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.lease.renew(g.view.Load(), now)
 		g.dropFreeSpaces(now)
 		g.paceWrites(now)
+		g.directTraffic(now)
 		g.appended.note(g.logNow(now))
 		g.resendSnapshots(now)
 		g.findExcluded(now)
@@ -174,6 +177,7 @@ func (g *Group) processReady() {
 		g.store.applies = false
 		g.restoreData(rd.Entries)
 		g.noteView(&rd)
+		g.noteReferences(rd.Entries)
 		g.earlyApply.noteCommit(&rd)
 		var appendMsg *raftpb.Message
 		var votes []*raftpb.Message // vote requests
@@ -323,6 +327,7 @@ func (g *Group) send(m *raftpb.Message) {
 			return
 		}
 		delete(g.commits, to)
+		g.useReferences(m)
 	case raftpb.MsgHeartbeat:
 		if out.Round = int64(g.moment); out.Round == 0 {
 			out.Round = int64(g.opt.Clock())
@@ -330,11 +335,13 @@ func (g *Group) send(m *raftpb.Message) {
 		if g.commitWaits(time.Duration(out.Round)) {
 			putCommitsStalled(m)
 		}
+		putAdvice(m, g.member(to).leadership.traffic.advice)
 	case raftpb.MsgHeartbeatResp:
 		out.Round = g.lease.echo(to, m.GetTerm())
 		out.Free, out.Slow = uint64(g.hostFreeSpace()), g.host.SlowLog()
 		putLinkCost(m, g.linkCost(to))
 		putBacklog(m, g.ownBacklog())
+		putPortSpeed(m, g.opt.PortBytesPerSecond)
 		if g.opt.DiskHealth.IsStalled() {
 			putDiskStalled(m)
 		} else if g.applyLags() {
@@ -393,6 +400,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 			m.leadership = memberLeadership{}
 		}
 		g.uncounted = uncounted{}
+		g.traffic.begin(g.earlyApply.committed)
 		g.marks.begin(g.earlyApply.committed)
 		g.appended.begin(g.logNow(g.opt.Clock()))
 		g.updateQuorumSpace()
@@ -412,6 +420,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.failAccepted()
 		g.proposed.abandon()
 		g.proposed.queue.SetBacklog(backlog.Report{})
+		g.proposed.queue.LimitLargeWrites(0)
 		g.reads.abandon()
 	}
 	old.end()

@@ -111,6 +111,7 @@ func nodeCalls(n *replica.Node, vol volume.ID, f volume.Attr) map[string]func(ct
 		"SetTrash":         func(c ctx) { _ = n.SetTrash(c, "v", time.Hour) },
 		"Usage":            func(c ctx) { _, _, _ = n.Usage(c, vol, func(_, _ string) bool { return true }) },
 		"Verify":           func(c ctx) { _ = n.Verify(c, "v", replica.VerifyRequest{}) },
+		"ChoosePrimary":    func(c ctx) { _ = n.ChoosePrimary(c, "v", "node3") },
 		"Transfer":         func(c ctx) { _ = n.Transfer(c, "v", "node3") },
 		"HandOver":         func(c ctx) { _ = n.HandOver(c) },
 	}
@@ -158,9 +159,11 @@ func TestNode_CallsEndWithTheirContext(t *testing.T) {
 				})
 			}
 			calls := nodeCalls(c.Node(through), vol, f)
-			transfer, handOver := calls["Transfer"], calls["HandOver"] // these could end the stall
-			delete(calls, "Transfer")
-			delete(calls, "HandOver")
+			last := map[string]func(context.Context){} // these could end the stall
+			for _, name := range []string{"Transfer", "ChoosePrimary", "HandOver"} {
+				last[name] = calls[name]
+				delete(calls, name)
+			}
 			for _, limit := range []time.Duration{2 * time.Second, 200 * time.Millisecond} {
 				for name, call := range calls {
 					start(name, call, limit)
@@ -171,8 +174,9 @@ func TestNode_CallsEndWithTheirContext(t *testing.T) {
 			if _, err := c.Do(1, vol, writeOp(f, 0, pattern(0)), time.Second); err == nil || c.Primary(vol) != 1 {
 				t.Fatalf("node 1 was meant to lead without committing: %v", err)
 			}
-			start("Transfer", transfer, 200*time.Millisecond)
-			start("HandOver", handOver, 200*time.Millisecond)
+			for name, call := range last {
+				start(name, call, 200*time.Millisecond)
+			}
 			running.Wait()
 		})
 	}
@@ -235,7 +239,7 @@ func TestAbandonedWrite_KeepsItsBytes(t *testing.T) {
 func TestForwardedOperations_LeaveCallsFree(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const callDo, each = 1, 1100
+		const each = 1100
 		c := New(t, 65, 3)
 		vol := c.Volume("v")
 		f := c.create(vol, "f")

@@ -129,6 +129,10 @@ func (d *decisions) note(from uint64, m *raftpb.Message) {
 		d.base = max(m.GetIndex(), m.GetCommit())
 	}
 	for _, e := range m.GetEntries() {
-		d.lines[fmt.Sprintf("%3d  node %d: %s", e.GetIndex()-d.base, from, entryText(e.GetData()))] = true
+		text := "WRITE of 4 KiB" // all writes are, and whether one goes as a reference varies with the ticks
+		if !isReference(e) {
+			text = entryText(e.GetData())
+		}
+		d.lines[fmt.Sprintf("%3d  node %d: %s", e.GetIndex()-d.base, from, text)] = true
 	}
 }

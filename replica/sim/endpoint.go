@@ -150,11 +150,17 @@ func (e *endpoint) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if target == nil || !e.isIn() {
 		return true
 	}
-	if e.net.isOlder(e.self) {
+	if older := e.net.isOlder(e.self); older || e.net.isOlder(to) {
 		ms = cloned(ms)
 		for _, m := range ms {
-			if group.IsTimed(m.Raft) {
+			if older && group.IsTimed(m.Raft) {
 				m.Raft.RejectHint = nil // it states nothing about links
+			}
+			switch m.Raft.GetType() { // it knows no references
+			case raftpb.MsgHeartbeat:
+				m.Raft.Index = nil
+			case raftpb.MsgHeartbeatResp:
+				m.Raft.Commit = nil
 			}
 		}
 	}
@@ -268,6 +274,7 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 	if !e.carryCall(ctx, to, len(req)) {
 		return nil, cmp.Or(ctx.Err(), errUnreachable)
 	}
+	late += e.net.sendingBytes(e.self, len(req), true)
 	var verifying atomic.Bool // such a call may take minutes
 	target.begin(func() {
 		time.Sleep(delay + late)

@@ -1,11 +1,13 @@
 package sim
 
 import (
+	"bytes"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"trinas/replica"
 	"trinas/replica/volume"
 	"trinas/test/need"
 )
@@ -90,6 +92,60 @@ func TestCluster_PrimariesSpread(t *testing.T) {
 		}
 		if later := use(); !slices.Equal(later, spread) {
 			t.Errorf("the primaries went on from %v to %v", spread, later)
+		}
+	})
+}
+
+// writeFor writes that many bytes through a node, often enough to attract the primary.
+func (c *Cluster) writeFor(length time.Duration, node uint64, vol volume.ID, f volume.Attr, size int) {
+	data := bytes.Repeat([]byte{1}, size)
+	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(35 * time.Millisecond) {
+		c.doWithin(2*time.Second, node, vol, writeOp(f, 0, data))
+	}
+}
+
+// Goal: only small writes attract the primary, and never against an admin's choice.
+func TestCluster_PrimaryStays(t *testing.T) {
+	need.LongRun(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 16, 3)
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		want := func(primary uint64, when string) {
+			if now := c.Primary(vol); now != primary {
+				t.Errorf("%s, the primary is node %d", when, now)
+			}
+		}
+		c.Transfer(vol, 1)
+		c.writeFor(45*time.Second, 2, vol, f, 64<<10)
+		want(1, "after large writes on node 2")
+		c.must(c.Node(2).ChoosePrimary(t.Context(), "v", "node3"))
+		c.writeFor(45*time.Second, 2, vol, f, 512)
+		want(3, "after node 3 was chosen")
+		c.must(c.Node(2).ChoosePrimary(t.Context(), "v", ""))
+		c.writeFor(45*time.Second, 2, vol, f, 512)
+		want(2, "after the choice was left to the cluster")
+	})
+}
+
+// Goal: the primary leaves a much slower port, and its guests do not draw it back. An admin can put it there.
+func TestCluster_PrimaryAvoidsSlowPort(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		speeds := []int64{10 * gigabit, 10 * gigabit, gigabit}
+		c := New(t, 17, 3, func(o *replica.Options) { o.PortBytesPerSecond, speeds = speeds[0], speeds[1:] })
+		vol := c.Volume("v")
+		f := c.create(vol, "f")
+		c.Transfer(vol, 3)
+		c.writeFor(15*time.Second, 3, vol, f, 512)
+		first, moves := c.Primary(vol), c.Node(1).Stats().Volumes[0].Primaries
+		if c.writeFor(45*time.Second, 3, vol, f, 512); first == 3 || c.Node(1).Stats().Volumes[0].Primaries != moves {
+			t.Errorf("the primary was node %d, and is node %d", first, c.Primary(vol))
+		}
+		c.must(c.Node(3).ChoosePrimary(t.Context(), "v", "node3"))
+		if time.Sleep(25 * time.Second); c.Primary(vol) != 3 {
+			t.Error("the primary has left the chosen node")
 		}
 	})
 }

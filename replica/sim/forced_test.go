@@ -80,7 +80,7 @@ func TestForced_FencesImages(t *testing.T) {
 		p.must(err)
 		sender := volume.Sender{Attachment: attachment}
 		write := func(f volume.Attr, block uint64, overNBD bool) volume.Errno {
-			op := writeOp(f, block*4096, bytes.Repeat([]byte{2}, 4096))
+			op := writeOp(f, block*4096, bytes.Repeat([]byte{2}, 4000)) // too small for a reference, which the rate would not delay
 			if overNBD {
 				sender.Begin(&op)
 				defer sender.End(&op)

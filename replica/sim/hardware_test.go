@@ -31,8 +31,8 @@ type hardware struct {
 }
 
 var (
-	nvmeNodes = hardware{"NVMe", drive{3e9, 50 * time.Microsecond, 32}, 25e9 / 8, 25 * time.Microsecond}
-	sataNodes = hardware{"SATA", drive{500e6, 200 * time.Microsecond, 32}, 10e9 / 8, 50 * time.Microsecond}
+	nvmeNodes = hardware{"NVMe", drive{3e9, 50 * time.Microsecond, 32, 0}, 25e9 / 8, 25 * time.Microsecond}
+	sataNodes = hardware{"SATA", drive{500e6, 200 * time.Microsecond, 32, 0}, 10e9 / 8, 50 * time.Microsecond}
 )
 
 // writePattern is the load of one guest for each volume. The guests run on the primaries' node.

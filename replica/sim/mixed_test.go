@@ -207,6 +207,7 @@ func (m *mixed) startCluster(s *step) {
 		m.c.addWitness(farWay)
 	}
 	m.watch.c = m.c
+	m.watch.watchReferences()
 	m.addPools()
 	v, err := m.c.Node(1).CreateVolumeIn(context.Background(), "v", int(m.dataNodes), m.pools.first)
 	m.c.must(err)

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"trinas/replica"
+	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
 
@@ -71,6 +72,9 @@ const (
 	dataDirCovered          situation = "a copy was mounted over a data directory"
 	backToCRC               situation = "a node converted its checksums for a downgrade"
 	verifiedWithoutNode     situation = "a verification ended without one of the replicas"
+	referenceSent           situation = "an append had a reference instead of its data"
+	referenceToPushed       situation = "a member got a reference to a write that another had pushed to it"
+	referenceRepeated       situation = "an entry was sent whole after its reference"
 	commonMoment            situation = "separate entries took snapshots of one moment beside dependent writes"
 )
 
@@ -83,7 +87,7 @@ func situations() []situation {
 		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
-		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered,
+		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated,
 	}
 }
 
@@ -245,4 +249,28 @@ func (l watchedLog) Handle(_ context.Context, r slog.Record) error {
 	}
 	l.watch.logged(l.node, values)
 	return nil
+}
+
+// watchReferences notes how the primaries use references.
+func (w *watch) watchReferences() {
+	type sent struct{ group, term, index uint64 }
+	var mu sync.Mutex
+	referred := map[sent][]uint64{} // the recipients
+	w.c.Net.Listen(listener{message: func(_, to uint64, m transport.Message) {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, e := range m.Raft.GetEntries() {
+			key := sent{m.Group, e.GetTerm(), e.GetIndex()}
+			switch {
+			case isReference(e) && len(referred[key]) > 0:
+				w.reached(referenceToPushed)
+				fallthrough
+			case isReference(e):
+				w.reached(referenceSent)
+				referred[key] = append(referred[key], to)
+			case slices.Contains(referred[key], to):
+				w.reached(referenceRepeated)
+			}
+		}
+	}})
 }

@@ -60,7 +60,7 @@ func (w *workload) operations() []action {
 	}
 	return []action{
 		{"small-writes", 12, w.smallWrites}, {"large-write", 3, w.largeWrite}, {"deep-writes", 2, w.deepWrites},
-		{"unaligned-writes", 2, w.unalignedWrites},
+		{"unaligned-writes", 2, w.unalignedWrites}, {"writes-everywhere", 3, w.writesEverywhere},
 		{"copy-image", 4, w.copyImage}, {"discard", 2, w.discard}, {"resize", 1, w.resize}, {"read", 3, w.readSome},
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
 		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges}, {"snapshot-across", 2, w.snapshotAcross},
@@ -250,6 +250,20 @@ func (w *workload) unalignedWritesTo(path string, im modelImage) {
 		im = im.written(off, ops[len(ops)-1].Data)
 	}
 	w.changeAtDepth(writes, 0, path, im, ops)
+}
+
+// writesEverywhere keeps a queue of large writes for a while. Unless the image is fenced, they come from all
+// nodes, which then push them to each other.
+func (w *workload) writesEverywhere() {
+	const writes, share = 20, mixedImageBytes / 20
+	path, im := w.someImage()
+	n := w.step.multiple("bytes", blockBytes, 64<<10, 128<<10)
+	var ops []volume.Op
+	for off := w.step.multiple("offset", blockBytes, 0, share-n); len(ops) < writes; off += share {
+		ops = append(ops, volume.Op{Kind: volume.Write, Offset: uint64(off), Data: w.data(n)})
+		im = im.written(off, ops[len(ops)-1].Data)
+	}
+	w.changeAtDepth(8, w.step.duration("pause", 5*time.Millisecond, 15*time.Millisecond), path, im, ops)
 }
 
 func (w *workload) discard() {

@@ -11,11 +11,12 @@ import (
 )
 
 // drive is a kind of disk. It works on up to depth commands at once. They transfer their bytes one after
-// the other, and each then takes the latency. Whatever it completes is durable.
+// the other, and each then takes the latency. Without a flush time, whatever it completes is durable.
 type drive struct {
 	bytesPerSecond int64
 	latency        time.Duration
 	depth          int
+	flush          time.Duration // it waits for all commands, and blocks later ones
 }
 
 // commandBytes is the size into which the kernel splits requests.
@@ -33,6 +34,7 @@ type modelDisk struct {
 	slots   []time.Time                    // when each of the latest depth commands ends, in order
 	busIdle time.Time
 	written int64 // bytes
+	flushes int
 }
 
 type fileOffset struct {
@@ -62,7 +64,9 @@ func (d *modelDisk) submit(op, name string, off, n int64) (end time.Time) {
 	switch {
 	case op == "writedirect":
 		d.direct[at] = true
-	case op == "writesync", op == "write" && d.direct[at]:
+	case op == "writesync":
+		return d.flushAfter(d.request(n))
+	case op == "write" && d.direct[at]:
 		delete(d.direct, at)
 		return d.request(n)
 	case op == "write":
@@ -83,7 +87,7 @@ func (d *modelDisk) submit(op, name string, off, n int64) (end time.Time) {
 		}
 		fallthrough
 	case op == "sync" && !strings.HasPrefix(name, "log/"), op == "syncdir":
-		return d.request(disk.BlockBytes) // the file system's journal, which the log's preallocated files do not need
+		return d.flushAfter(d.request(disk.BlockBytes)) // the file system's journal, which the log's preallocated files do not need
 	}
 	return end
 }
@@ -110,6 +114,22 @@ func (d *modelDisk) request(bytes int64) (end time.Time) {
 		d.slots = append(d.slots[1:], end)
 	}
 	return end
+}
+
+// flushAfter queues a flush for a request that ends then, and returns when that is durable.
+func (d *modelDisk) flushAfter(end time.Time) time.Time {
+	if d.flush == 0 {
+		return end
+	}
+	d.flushes++
+	d.busIdle = later(d.busIdle, end).Add(d.flush)
+	return d.busIdle
+}
+
+func (d *modelDisk) flushCount() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.flushes
 }
 
 // backlog returns how long the disk needs for its queue and for the dirty blocks of objects, if those

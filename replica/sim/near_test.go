@@ -216,8 +216,7 @@ func TestCluster_NearReadAheadOfPrimary(t *testing.T) {
 }
 
 // Goal: a node that has just started reads nothing by itself for as long as something may arrive that it sent before. It never does while
-// a node that keeps the volume is of a version that does not know grants. And a volume's primary goes to where the guest is, though it sees
-// few of its reads.
+// a node that keeps the volume is of a version that does not know grants. Such reads do not attract the volume's primary.
 func TestCluster_NearReadsWhen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -261,8 +260,8 @@ func TestCluster_NearReadsWhen(t *testing.T) {
 		}
 		c.Transfer(vol, other)
 		read(time.Minute)
-		if now := c.Primary(vol); now != guest {
-			t.Errorf("the primary is node %d, and all reads come from node %d", now, guest)
+		if now := c.Primary(vol); now != other {
+			t.Errorf("the primary has moved to node %d, although node %d serves all reads from its own disk", now, guest)
 		}
 	})
 }

@@ -39,6 +39,9 @@ type Network struct {
 	sent    map[[2]uint64]time.Time  // from, to: when the last messages were sent
 	bursts  int
 
+	rateForCalls bool           // calls count against rate too
+	sentBytes    map[uint64]int // by node: of entries and calls
+
 	steady time.Duration            // the delay of everything, instead of one by chance; 0: by chance
 	far    map[uint64]time.Duration // by node: what is added to it on the way there, and from there
 	heard  listener                 // of what nodes send
@@ -105,17 +108,37 @@ func (n *Network) SetRate(bytesPerSecond int) {
 	n.rate = bytesPerSecond
 }
 
-// sending is how long a node is still at it until messages have left it.
-func (n *Network) sending(from uint64, ms []transport.Message) time.Duration {
+// SetPortSpeed is SetRate for a whole port, which also carries the node's calls.
+func (n *Network) SetPortSpeed(bytesPerSecond int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.rate, n.rateForCalls = bytesPerSecond, true
+}
+
+// SentBytes returns the bytes of the entries and calls that a node has sent through a sound port.
+func (n *Network) SentBytes(node uint64) int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.sentBytes[node]
+}
+
+// sending is how long a node is still at it until messages have left it.
+func (n *Network) sending(from uint64, ms []transport.Message) time.Duration {
 	size := 0
 	for _, m := range ms {
 		for _, e := range m.Raft.GetEntries() {
 			size += len(e.GetData())
 		}
 	}
-	if n.rate == 0 || size == 0 { // heartbeats have a lane of their own
+	return n.sendingBytes(from, size, false)
+}
+
+// sendingBytes is sending for entries or a call of that size.
+func (n *Network) sendingBytes(from uint64, size int, isCall bool) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.sentBytes[from] += size
+	if n.rate == 0 || size == 0 || isCall && (!n.rateForCalls || size < 1<<10) { // heartbeats and small calls pass the queue
 		return 0
 	}
 	now := time.Now()
@@ -169,8 +192,9 @@ func newNetwork(seed uint64) *Network {
 		ends: map[uint64]*endpoint{}, join: map[string]replica.JoinHandler{}, cut: map[[2]uint64]bool{}, hung: map[uint64]bool{},
 		older: map[uint64]bool{}, far: map[uint64]time.Duration{},
 		paused: map[uint64]chan struct{}{}, busy: map[uint64]time.Time{}, sent: map[[2]uint64]time.Time{},
-		accepted: map[[2]*transport.Identity]bool{},
-		ports:    ports{faults: map[uint64]Port{}, portBusy: map[uint64]time.Time{}, laneBusy: map[lane]time.Time{}, jammed: map[lane]time.Time{}},
+		sentBytes: map[uint64]int{},
+		accepted:  map[[2]*transport.Identity]bool{},
+		ports:     ports{faults: map[uint64]Port{}, portBusy: map[uint64]time.Time{}, laneBusy: map[lane]time.Time{}, jammed: map[lane]time.Time{}},
 	}
 }
 

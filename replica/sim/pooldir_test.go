@@ -31,6 +31,7 @@ func TestPoolDir_Moves(t *testing.T) {
 				larger.SetSpace(0)
 				c.Crash(3)
 				wantRefusal(t, move(), "node3 is unreachable")
+				c.write(1, 0, 999) // with nothing to catch up on, it would count as up to date before it takes entries
 				c.Start(3)
 				c.eventually("node 3 has caught up", func() bool { return c.blockers(1, 1) == "" })
 

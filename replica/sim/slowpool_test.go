@@ -16,7 +16,7 @@ import (
 
 // slowDown turns a node's disk of the pool hdd into a hard disk with that many IOPS.
 func (c *poolCase) slowDown(node uint64, iops int) *modelDisk {
-	d := newModelDisk(drive{100 * mib, time.Second / time.Duration(iops), 1})
+	d := newModelDisk(drive{100 * mib, time.Second / time.Duration(iops), 1, 0})
 	c.hdd(node).OnOp(d.hook)
 	return d
 }
@@ -111,7 +111,7 @@ func TestSlowPool_DyingDisk(t *testing.T) {
 		c.slowDown(1, 150)
 		c.slowDown(2, 150)
 		c.slowDown(3, 15)
-		c.randomWrites(c.bulk, c.image, 16, 4000, 0, 3*time.Second)
+		c.randomWrites(c.bulk, c.image, 16, 4000, 0, 6*time.Second) // until the disks have worked off the first burst
 		if writes := len(c.randomWrites(c.bulk, c.image, 16, 4000, 0, 5*time.Second)); writes < 5*120 || writes > 5*180 {
 			t.Errorf("%d writes in 5 s, with two disks of 150 IOPS", writes)
 		}

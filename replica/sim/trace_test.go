@@ -249,7 +249,11 @@ func (tr *trace) message(from, to uint64, m transport.Message) {
 	case raftpb.MsgHeartbeatResp:
 	case raftpb.MsgApp:
 		for _, e := range r.GetEntries() {
-			tr.sent(from, to, "append %d (%s)", e.GetIndex(), entryText(e.GetData()))
+			text := "a reference"
+			if !isReference(e) {
+				text = entryText(e.GetData())
+			}
+			tr.sent(from, to, "append %d (%s)", e.GetIndex(), text)
 		}
 		if len(r.GetEntries()) == 0 {
 			tr.sent(from, to, "%d is committed", r.GetCommit())
@@ -293,15 +297,14 @@ func entryText(data []byte) string {
 	return fmt.Sprintf("operation %d", op.Kind)
 }
 
-// An operation that a node has another one carry out is call 1 (callDo of replica/group/calls.go), and its group's number comes next.
 func (tr *trace) call(from, to uint64, request []byte) {
-	if request[0] == 1 {
-		tr.sent(from, to, "do this: %s", entryText(request[9:]))
+	if op := forwardedOperation(request); op != nil {
+		tr.sent(from, to, "do this: %s", entryText(op))
 	}
 }
 
 func (tr *trace) answer(from, to uint64, request, answer []byte) {
-	if request[0] == 1 && len(answer) > 0 && answer[0] == 0 {
+	if forwardedOperation(request) != nil && len(answer) > 0 && (answer[0] == statusDone || answer[0] == statusReferenced) {
 		tr.sent(from, to, "it is done")
 	}
 }

@@ -62,6 +62,7 @@ func queuedLines(queued []replica.QueuedRequests) (lines []string) {
 		"merge":    "the merge of a deleted snapshot has to catch up",
 		"repair":   "a damaged extent is being repaired",
 		"space":    "the volume is waiting for free space",
+		"replica":  "a replica is catching up",
 		"discards": "earlier discards are still being freed",
 		"disk":     "the volume's disks are still writing earlier data",
 		"snapshot": "a restore point or a mirror's copy is being taken of several volumes",

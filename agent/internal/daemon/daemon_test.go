@@ -54,8 +54,8 @@ func TestDaemon_DerivedLimits(t *testing.T) {
 	if limits.LogBytes < 256<<20 || limits.LogBytes != st.Log.LimitBytes || limits.TableBytes <= 0 || limits.ResyncBytesPerSecond != 256<<20 {
 		t.Errorf("limits %+v, log %+v", limits, st.Log)
 	}
-	o := d.replicaOptions(config.Limits{LogBytes: 1, LogIndexBytes: 2, TableBytes: 3, ResyncBytesPerSecond: 4})
-	if o.LogBytes != 1 || o.LogIndexBytes != 2 || o.TableBytes != 3 || o.ResyncBytesPerSecond != 4 ||
+	o := d.replicaOptions(config.Limits{LogBytes: 1, LogIndexBytes: 2, TableBytes: 3, ResyncBytesPerSecond: 4}, 5)
+	if o.LogBytes != 1 || o.LogIndexBytes != 2 || o.TableBytes != 3 || o.ResyncBytesPerSecond != 4 || o.PortBytesPerSecond != 5 || o.NoCompression ||
 		o.VerifyBytesPerSecond != 32<<20 || !o.VerifyRateFollowsData {
 		t.Errorf("default options: %+v", o)
 	}

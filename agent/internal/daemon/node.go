@@ -20,7 +20,7 @@ import (
 
 // replicaOptions are the node's, without the address for the other nodes: only Init and Join need
 // one, and a host may have none that can be found out before it is configured.
-func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
+func (d *daemon) replicaOptions(limits config.Limits, portSpeed config.Size) replica.Options {
 	c := d.config
 	name := ""
 	if c.Node.Given {
@@ -34,6 +34,8 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 		OpenPool:           d.openPool,
 		PoolStuckAfter:     time.Duration(c.Log.StuckAfter),
 		Listen:             c.Peer.Listen,
+		PortBytesPerSecond: int64(portSpeed),
+		NoCompression:      !c.Peer.Compress,
 		LogBytes:           limits.LogBytes,
 		LogAll:             !c.Log.LargeOnce,
 		SegmentBytes:       int64(c.Log.Segment),
@@ -69,15 +71,15 @@ func (d *daemon) replicaOptions(limits config.Limits) replica.Options {
 }
 
 // deriveLimits returns the limits for a node with the given address, and records them for the
-// status. The data directory must be mounted.
-func (d *daemon) deriveLimits(address string, peers ...string) config.Limits {
+// status. It also returns the bytes per second of the node's port, or 0. The data directory must be mounted.
+func (d *daemon) deriveLimits(address string, peers ...string) (config.Limits, config.Size) {
 	dir, _ := d.ownDir()
 	machine := sizing.Host{Root: "/"}.Measure(dir, replica.LogDir, address, os.Getpid(), peers...)
 	limits := machine.Limits(d.config)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.limits = limits
-	return limits
+	return limits, machine.LinkSpeed
 }
 
 // knownAddress returns this node's address before it is opened, or "". It does not look up the host

@@ -25,6 +25,11 @@ const (
 type largeWrites struct {
 	number, bytes int
 	limitBytes    int // applies only beyond largeLeast operations
+
+	waitedAt time.Time // when one last had to wait
+
+	bytesPerSecond float64 // see LimitLargeWrites
+	schedule
 }
 
 func (l *largeWrites) isFull() bool { return l.number >= largeLeast && l.bytes >= l.limitBytes }
@@ -34,4 +39,30 @@ func (l *largeWrites) isFull() bool { return l.number >= largeLeast && l.bytes >
 func (l *largeWrites) learn(bytes, mostBytes int, took, target time.Duration) {
 	fits := float64(bytes) * float64(target) / float64(max(took, time.Microsecond))
 	l.limitBytes += (int(min(fits, float64(mostBytes))) - l.limitBytes) / 4
+}
+
+// longestLargeDelay bounds the time between two large operations under LimitLargeWrites.
+const longestLargeDelay = 500 * time.Millisecond
+
+// LimitLargeWrites spaces out the large operations to a rate. 0 ends that.
+func (q *Queue) LimitLargeWrites(bytesPerSecond float64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.large.bytesPerSecond = bytesPerSecond; bytesPerSecond == 0 {
+		q.large.lift(q)
+	}
+}
+
+// chargeLarge notes the start of a large operation. It needs mu.
+func (q *Queue) chargeLarge(bytes int, now time.Time) {
+	if rate := q.large.bytesPerSecond; rate > 0 {
+		q.large.delay(q, time.Duration(min(float64(bytes)/rate, longestLargeDelay.Seconds())*float64(time.Second)), now)
+	}
+}
+
+// LargeWritesWaited reports whether a large operation has had to wait within that time.
+func (q *Queue) LargeWritesWaited(within time.Duration) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return time.Since(q.large.waitedAt) < within
 }

@@ -9,17 +9,12 @@ import (
 
 // This file spaces writes out while the replicas' disks have a backlog.
 
-// paceSlack is how far the schedule may fall behind the clock. Timers are coarser than the delays of
-// a fast disk.
-const paceSlack = 2 * time.Millisecond
-
 // pace is guarded by Queue.mu.
 type pace struct {
 	// disks is the latest report, plus the writes that were admitted since. The log accepts many seconds'
 	// worth of a hard disk's work between two reports.
 	disks backlog.Report
-	next  time.Time // when the next write may start; zero: at once
-	timer *time.Timer
+	schedule
 
 	// recent holds the last blocks of recent writes, each at an index that depends on it. A write that
 	// repeats or continues one of them adds no seek to the backlog.
@@ -30,9 +25,8 @@ type pace struct {
 func (q *Queue) SetBacklog(r backlog.Report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.pace.disks = r; r.Backlog <= backlog.Burst && !q.pace.next.IsZero() {
-		q.pace.next = time.Time{}
-		q.admitWaiters(time.Now())
+	if q.pace.disks = r; r.Backlog <= backlog.Burst {
+		q.pace.lift(q)
 	}
 }
 
@@ -45,26 +39,9 @@ func (q *Queue) charge(r Request, now time.Time) {
 		cost -= backlog.Seek
 	}
 	p.disks.Backlog += cost.Time(p.disks.PerSeek)
-	if delay == 0 {
-		return
+	if delay > 0 {
+		p.delay(q, delay, now)
 	}
-	if earliest := now.Add(-paceSlack); p.next.Before(earliest) {
-		p.next = earliest
-	}
-	if p.next = p.next.Add(delay); !p.next.After(now) {
-		return
-	}
-	if p.timer == nil {
-		p.timer = time.AfterFunc(p.next.Sub(now), q.admitPaced)
-	} else {
-		p.timer.Reset(p.next.Sub(now))
-	}
-}
-
-func (q *Queue) admitPaced() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.admitWaiters(time.Now())
 }
 
 // followsRecent reports whether a write begins in or right after the last block of a recent one, and

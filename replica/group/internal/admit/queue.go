@@ -30,6 +30,7 @@ const (
 	Space    Reason = "space"    // the volume is about to get free space
 	Discards Reason = "discards" // the file system has yet to free the image's earlier discards
 	Disk     Reason = "disk"     // the replicas' disks have a backlog of writes
+	Replica  Reason = "replica"  // a replica has to catch up with the large writes
 	Snapshot Reason = "snapshot" // the image is part of a snapshot of several volumes
 )
 
@@ -135,6 +136,9 @@ func (q *Queue) Enter(ctx context.Context, r Request, obstacle func() Reason) (T
 	if len(l.waiters) == 0 && q.reasonFor(l, r, now) == Admitted {
 		defer q.mu.Unlock()
 		return q.start(l, r, now), nil
+	}
+	if l.class == largeClass {
+		q.large.waitedAt = now
 	}
 	w := &waiter{Request: r, since: now, admitted: make(chan Ticket, 1)}
 	if l.waiters = append(l.waiters, w); len(l.waiters) == 1 {
@@ -245,6 +249,8 @@ func (q *Queue) reasonFor(l *line, r Request, now time.Time) Reason {
 		return Merge
 	case r.Writes > 0 && q.pace.next.After(now):
 		return Disk
+	case l.class == largeClass && q.large.next.After(now):
+		return Replica
 	case l.class == smallClass && q.hasUsedShare(l, now):
 		return Share
 	case l.class == largeClass && q.large.isFull(), q.bytes > 0 && q.bytes+r.Bytes > q.limitBytes:
@@ -261,6 +267,7 @@ func (q *Queue) start(l *line, r Request, now time.Time) Ticket {
 		q.large.number++
 		q.large.bytes += r.Bytes
 		t.load = q.large.bytes
+		q.chargeLarge(r.Bytes, now)
 	}
 	if r.Image == q.throttle.image {
 		q.throttle.credit -= r.MergeBytes

@@ -1,0 +1,42 @@
+package admit
+
+import "time"
+
+// scheduleSlack is how far a schedule may fall behind the clock. Timers are coarser than the delays of
+// a fast disk.
+const scheduleSlack = 2 * time.Millisecond
+
+// schedule spaces out the operations of a queue. It is guarded by Queue.mu.
+type schedule struct {
+	next  time.Time // when the next operation may start; zero: at once
+	timer *time.Timer
+}
+
+// delay postpones the next operation, after one has started.
+func (s *schedule) delay(q *Queue, by time.Duration, now time.Time) {
+	if earliest := now.Add(-scheduleSlack); s.next.Before(earliest) {
+		s.next = earliest
+	}
+	if s.next = s.next.Add(by); !s.next.After(now) {
+		return
+	}
+	if s.timer == nil {
+		s.timer = time.AfterFunc(s.next.Sub(now), q.admitScheduled)
+	} else {
+		s.timer.Reset(s.next.Sub(now))
+	}
+}
+
+// lift ends the current delay.
+func (s *schedule) lift(q *Queue) {
+	if !s.next.IsZero() {
+		s.next = time.Time{}
+		q.admitWaiters(time.Now())
+	}
+}
+
+func (q *Queue) admitScheduled() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.admitWaiters(time.Now())
+}

@@ -1,0 +1,101 @@
+package group
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"trinas/replica/internal/copies"
+)
+
+// This file is the leader's side of references. A member that has a copy of a write gets a short
+// reference in its append, instead of the data (DESIGN.md, "Each byte crosses the network once").
+// It restores the entry before Raft sees the message (forward.go), so nothing changes for Raft or the log.
+
+// entryReference is the type of an entry whose data is a copies.Reference. It exists only in messages.
+const entryReference raftpb.EntryType = 100
+
+// referenceTime is how long a reference may wait to be sent. Its copy expires a good while later.
+const referenceTime = copies.KeepTime / 3
+
+// copiedWrite describes the copies of a forwarded write.
+type copiedWrite struct {
+	token   copies.Token
+	holders [2]uint64 // the origin, and the member to which that has pushed the write or 0
+	// referenced is set once the write was proposed with a reference. It belongs to the request's goroutine.
+	referenced bool
+}
+
+// copiedWriteBytes is the size of the token and the second holder in a call.
+const copiedWriteBytes = copies.TokenBytes + 8
+
+func decodeCopiedWrite(origin uint64, b []byte) *copiedWrite {
+	return &copiedWrite{token: copies.Token(b), holders: [2]uint64{origin, binary.LittleEndian.Uint64(b[copies.TokenBytes:])}}
+}
+
+// attach gives a proposal its reference, if its entry is still the forwarded operation enc. A copy serves
+// only one entry. c may be nil.
+func (c *copiedWrite) attach(p *proposal, enc []byte) {
+	if c != nil && !c.referenced && &p.data[0] == &enc[0] {
+		p.reference, p.holders, c.referenced = copies.Reference(c.token, p.data), c.holders, true
+	}
+}
+
+// pendingReference is a reference that has not been sent yet.
+type pendingReference struct {
+	index uint64
+	data  []byte
+	tick  uint64 // Group.ticks when its entry was appended
+}
+
+// noteReferences queues the references of the accepted proposals, whose entries are the last of the Ready
+// that follows their Step. Raft loop owner only.
+func (g *Group) noteReferences(entries []*raftpb.Entry) {
+	if len(entries) < len(g.accepted) {
+		return
+	}
+	for i, e := range entries[len(entries)-len(g.accepted):] {
+		p := g.accepted[i]
+		g.noteLargeEntry(e.GetIndex(), len(p.data), p.holders[0])
+		for _, holder := range p.holders {
+			// Until a member has answered, its appends carry the checksum of the preceding entry, which a miss
+			// would invalidate.
+			if m := g.members[holder]; m != nil && m.leadership.keepsCopies && m.leadership.answered {
+				m.leadership.references = append(m.leadership.references, pendingReference{e.GetIndex(), p.reference, g.ticks.Load()})
+			}
+		}
+	}
+}
+
+// useReferences replaces the entries of an append of which its recipient has copies. Each reference is
+// used once, so Raft's repetitions are whole. Raft loop owner only.
+func (g *Group) useReferences(m *raftpb.Message) {
+	pending := &g.member(m.GetTo()).leadership.references
+	if len(*pending) == 0 {
+		return
+	}
+	first, entries := m.Entries[0].GetIndex(), slices.Clone(m.Entries) // the originals belong to Raft's log
+	for ; len(*pending) > 0 && (*pending)[0].index < first+uint64(len(entries)); *pending = (*pending)[1:] {
+		if r := (*pending)[0]; r.index >= first {
+			e := entries[r.index-first]
+			entries[r.index-first] = &raftpb.Entry{Type: entryReference.Enum(), Term: e.Term, Index: e.Index, Data: r.data}
+		}
+	}
+	m.Entries = entries
+}
+
+// dropOldReferences bounds the references of a member that receives no entries. Raft loop owner only.
+func (g *Group) dropOldReferences(l *memberLeadership) {
+	for len(l.references) > 0 && time.Duration(g.ticks.Load()-l.references[0].tick)*g.opt.Heartbeat > referenceTime {
+		l.references = l.references[1:]
+	}
+}
+
+// forgetCopies is called when a member is lost. It may return without its copies, and as a release that knows no
+// references. Raft loop owner only.
+func (g *Group) forgetCopies(node uint64) {
+	l := &g.member(node).leadership
+	l.keepsCopies, l.references = false, nil
+}

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 
 	"trinas/replica/internal/flow"
@@ -158,6 +159,9 @@ func (q *caller) write(c *conn) error {
 		if len(requests)+len(cancels) == 0 {
 			select {
 			case <-q.wake:
+				if q.unanswered() > gatherAbove {
+					runtime.Gosched()
+				}
 			case <-c.gone:
 				return c.err
 			}
@@ -244,6 +248,12 @@ func (q *caller) read(c *conn) error {
 		}
 		q.finish(h.id, a)
 	}
+}
+
+func (q *caller) unanswered() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.pending)
 }
 
 func (q *caller) asked(id uint64) bool {

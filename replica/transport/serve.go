@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 
 	"trinas/replica/internal/flow"
@@ -160,6 +161,9 @@ func (s *server) serve(r *request) {
 	s.answer(r, reply)
 }
 
+// gatherAbove is the number of unanswered calls above which a writer first lets other goroutines queue their frames.
+const gatherAbove = 2
+
 // answer queues an answer, unless the call was cancelled or the connection has ended. It then
 // writes the queued answers itself, unless another goroutine is writing. At queue depth 1, that
 // saves waking a writer.
@@ -180,6 +184,11 @@ func (s *server) answer(r *request, reply *buffer) {
 		return
 	}
 	s.writing = true
+	if len(s.live) > gatherAbove {
+		s.mu.Unlock()
+		runtime.Gosched() // calls that have ended together share one write
+		s.mu.Lock()
+	}
 	for s.answers.len() > 0 && !s.ended {
 		batch := s.answers.take(nil)
 		s.mu.Unlock()

@@ -99,17 +99,20 @@ func (g *Group) hasSlowerPort(node uint64) bool {
 	return isMuchSlower(g.member(node).leadership.portBytesPerSecond, g.opt.PortBytesPerSecond)
 }
 
-// leaveSlowPort transfers leadership to a member with a much faster port. Beside a witness that would
-// gain nothing, because both ports carry every write. Raft loop owner only.
-func (g *Group) leaveSlowPort() {
+// leaveSlowPort transfers leadership to a member with a much faster port, and reports whether it has. Beside
+// a witness that would gain nothing, because both ports carry every write. Raft loop owner only.
+func (g *Group) leaveSlowPort() bool {
 	if len(g.witnessTracker.witnesses) > 0 {
-		return
+		return false
 	}
-	if to := g.yield(func(node uint64) bool {
-		return isMuchSlower(g.opt.PortBytesPerSecond, g.member(node).leadership.portBytesPerSecond) && g.leadsWell(node)
-	}); to != 0 {
+	to := g.yield(func(node uint64) bool {
+		reported := &g.member(node).leadership // with a full disk, it would hand the leadership back
+		return isMuchSlower(g.opt.PortBytesPerSecond, reported.portBytesPerSecond) && g.leadsWell(node) && g.isAmple(reported.freeSpace)
+	})
+	if to != 0 {
 		g.Log.Info("handing over to a node with a faster network port", "event", "primary-faster-port", "peer", g.host.NameOf(to))
 	}
+	return to != 0
 }
 
 // moveLeaderToClient transfers leadership to the node that uses the volume most. Only the owner of the Raft
@@ -126,7 +129,7 @@ func (g *Group) moveLeaderToClient(now time.Duration) {
 	if c.times++; g.Volume == nil || g.isChosen() {
 		return
 	}
-	if g.leaveSlowPort(); c.most == 0 || c.times < followWindows {
+	if g.leaveSlowPort() || c.most == 0 || c.times < followWindows {
 		return
 	}
 	fit := func(node uint64) bool {

@@ -159,8 +159,8 @@ after 15 seconds.
 
 You rarely need this. The primary moves automatically to a node that sends at least three quarters
 of the volume's requests for half a minute, for example after a guest has migrated. It avoids a
-much slower network port. A NODE that you name stays the primary regardless, until it fails, restarts
-or you run this command again. Without NODE, the automatic choice resumes.`,
+much slower network port. A NODE that you name stays the primary regardless, until a fault or a
+restart. Without NODE, the automatic choice resumes.`,
 		Example:           `  trinas volume primary vms n2`,
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: c.completePrimary,

@@ -4,6 +4,7 @@
 // NFS client work on a disk image (qemu-img bench with cache none), another a Linux kernel's on a
 // source tree and a file. The long one has several guests write for a minute and more.
 // The ceph part compares trinas with Ceph RBD, and measures the fairness between guests.
+// The ordinary part compares them with slow ports and consumer SSDs.
 // The scale part measures large volumes, without the other servers.
 //
 // It must never compare runs of different conditions: all servers stay up, turns alternate, the
@@ -33,12 +34,13 @@ const (
 
 // Values of settings.client.
 const (
-	clientAll    = "all"
-	clientQEMU   = "qemu"
-	clientKernel = "kernel"
-	clientLong   = "long"
-	clientCeph   = "ceph"
-	clientScale  = "scale" // not included in clientAll
+	clientAll      = "all"
+	clientQEMU     = "qemu"
+	clientKernel   = "kernel"
+	clientLong     = "long"
+	clientCeph     = "ceph"
+	clientOrdinary = "ordinary" // not included in clientAll
+	clientScale    = "scale"    // not included in clientAll
 )
 
 // settings is what the flags say.
@@ -47,6 +49,7 @@ type settings struct {
 	dir        string
 	jsonFile   string
 	guardFile  string
+	profileDir string
 	imageBytes int64
 	seconds    float64 // of each run
 	rounds     int     // of which the median counts
@@ -69,15 +72,16 @@ func run() int {
 	flag.StringVar(&s.dir, "dir", "", "where data go: a folder on the disk to measure (default /var/tmp)")
 	flag.StringVar(&s.jsonFile, "json", "", "write the figures to this file, too")
 	flag.StringVar(&s.guardFile, "guard", "", "compare the ratios with those of the run in this file, which is made by the first run; fail when one is worse twice")
+	flag.StringVar(&s.profileDir, "profiles", "", "write CPU profiles of the agents under several loads to this folder, and measure nothing")
 	flag.Float64Var(&s.seconds, "seconds", 4, "length of each run")
 	flag.IntVar(&s.rounds, "rounds", 3, "runs of each pattern and server, of which the median counts")
-	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, ceph, or scale (which all leaves out)")
+	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, ceph, ordinary or scale (all leaves out the last two)")
 	flag.BoolVar(&s.gluster, "gluster", true, "have GlusterFS (replica 3, behind nfs-ganesha) run QEMU's patterns too")
 	only := flag.String("pattern", "", "run only the patterns, works, long trials and scale rows whose name matches this regular expression")
 	mib := flag.Int64("image", 1024, "size of the image in MiB")
 	longMiB := flag.Int64("long-image", 8192, "size of the long part's image in MiB: of which seven copies are made, without GlusterFS four")
 	flag.DurationVar(&s.longTime, "long-time", time.Minute, "length of the sustained writes, and of each turn of the rows steady")
-	flag.StringVar(&s.against, "against", "", "take turns with other builds of trinas (paths, separated by commas), -rounds each, and measure nothing else; with -client ceph they join that part")
+	flag.StringVar(&s.against, "against", "", "take turns with other builds of trinas (paths, separated by commas), -rounds each, and measure nothing else; with -client ceph or ordinary they join that part")
 	flag.StringVar(&s.before, "before", "", "the build that the long part compares restores with (default: this one, with log.large_once off)")
 	flag.Int64Var(&s.shrink, "shrink", 1, "divide the sizes of the scale part by this, for a trial run (-quick: by 32)")
 	flag.BoolVar(&s.quick, "quick", false, "one round of 1 s each on 256 MiB and 500 files: to see that it works")
@@ -105,7 +109,13 @@ func run() int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if s.against != "" && s.client != clientCeph {
+	if s.profileDir != "" {
+		if err := recordProfiles(ctx, s); err != nil {
+			return fail(err)
+		}
+		return 0
+	}
+	if s.against != "" && s.client != clientCeph && s.client != clientOrdinary {
 		if err := takeTurns(ctx, s, os.Stdout); err != nil {
 			return fail(err)
 		}
@@ -117,6 +127,8 @@ func run() int {
 		part = measureScale
 	case clientCeph:
 		part = measurePeers
+	case clientOrdinary:
+		part = measureOrdinary
 	case clientAll:
 		part = measureAll
 	}
@@ -141,14 +153,17 @@ func run() int {
 	return 0
 }
 
+// length is that of one run.
+func (s settings) length() time.Duration { return time.Duration(s.seconds * float64(time.Second)) }
+
 func (s settings) check() error {
 	switch {
 	case s.imageBytes < 64<<20 || s.longBytes < 64<<20:
 		return errors.New("-image, -long-image: at least 64 MiB")
 	case s.seconds < 0.1 || s.seconds > 600:
 		return errors.New("-seconds: between 0.1 and 600")
-	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong, clientCeph, clientScale}, s.client):
-		return fmt.Errorf("-client is %q: must be all, qemu, kernel, long, ceph or scale", s.client)
+	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong, clientCeph, clientOrdinary, clientScale}, s.client):
+		return fmt.Errorf("-client is %q: must be all, qemu, kernel, long, ceph, ordinary or scale", s.client)
 	case s.rounds < 1 || s.rounds > 100:
 		return errors.New("-rounds: between 1 and 100")
 	case s.shrink < 1 || s.shrink > 256:
@@ -157,6 +172,8 @@ func (s settings) check() error {
 		return errors.New("-guard and -against do not apply to -client scale")
 	case s.client == clientScale:
 		return lab.Need("ip", "qemu-io", "ping")
+	case s.client == clientOrdinary:
+		return lab.Need("ip", "tc", "losetup", "mkfs.ext4", "qemu-img", "fio", "ceph", "ceph-mon", "ceph-osd", "rbd")
 	}
 	if s.client == clientCeph || s.client == clientAll {
 		if err := lab.Need("ip", "qemu-img", "fio", "ceph", "ceph-mon", "ceph-osd", "rbd"); err != nil || s.client == clientCeph {

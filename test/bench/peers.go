@@ -16,6 +16,7 @@ type peerPattern struct {
 	job
 	cold      bool // none of the data is cached
 	newBlocks bool // on a new image
+	secondary bool // trinas has its primary on another node than the guest's
 	goal      float64
 }
 
@@ -23,6 +24,7 @@ func peerPatterns() []peerPattern {
 	return []peerPattern{
 		{name: "4 KiB write, depth 1", job: job{"randwrite", 4096, 1}, goal: 4.5},
 		{name: "4 KiB write, depth 16", job: job{"randwrite", 4096, 16}, goal: 9},
+		{name: "4 KiB write on a secondary", job: job{"randwrite", 4096, 16}, secondary: true},
 		{name: "1 MiB write to new blocks", job: job{"write", 1 << 20, 4}, newBlocks: true, goal: 1.5},
 		{name: "1 MiB overwrite", job: job{"randwrite", 1 << 20, 4}, goal: 1.2},
 		{name: "4 KiB read, depth 1", job: job{"randread", 4096, 1}, goal: 6.6},
@@ -132,8 +134,6 @@ func (b *peerBench) pass(ctx context.Context, s *system, mode string, image []st
 	return err
 }
 
-func (b *peerBench) length() time.Duration { return time.Duration(b.seconds * float64(time.Second)) }
-
 // compare returns each system's median run of a pattern.
 func (b *peerBench) compare(ctx context.Context, p peerPattern) (peerRow, error) {
 	row := peerRow{Pattern: p.name, RequestBytes: p.size, Goal: p.goal}
@@ -156,6 +156,8 @@ func (b *peerBench) compare(ctx context.Context, p peerPattern) (peerRow, error)
 
 func (b *peerBench) turn(ctx context.Context, s *system, p peerPattern) (r peerResult, err error) {
 	run := guestRun{p.job, b.images[s], b.imageBytes, p.cold}
+	s.onSecondary = p.secondary
+	defer func() { s.onSecondary = false }()
 	if p.newBlocks {
 		run.imageBytes, run.once = b.imageBytes/2, true
 		b.created++

@@ -23,10 +23,14 @@ type system struct {
 	host *lab.Host // fio runs here
 	env  []string  // for fio
 	pids func() []int
+	// onSecondary makes prepare put the primary of trinas on the second node, and not on the first.
+	onSecondary bool
 
 	// create makes an empty image, and returns the options with which a fio job opens it.
 	create func(ctx context.Context, image string, sizeBytes int64) ([]string, error)
 	remove func(ctx context.Context, image string) error
+	// qemuURL returns the name by which QEMU opens an image.
+	qemuURL func(image string) string
 	// prepare is called before each run. If cold is set, none of the images' data may be cached
 	// afterwards. Metadata may stay in memory.
 	prepare func(ctx context.Context, cold bool) error
@@ -38,10 +42,17 @@ func startTrinas(ctx context.Context, l *lab.Lab, name string) (*system, error) 
 	if err != nil {
 		return nil, err
 	}
-	n1 := l.Nodes[0]
-	s := &system{name: name, host: n1.Host, pids: cluster.pids}
+	return trinasAt(l, cluster, l.Nodes[0], name), nil
+}
+
+// trinasAt returns the cluster as the guests of one node see it.
+func trinasAt(l *lab.Lab, cluster *server, node *lab.Node, name string) *system {
+	s := &system{name: name, host: node.Host, pids: cluster.pids}
+	s.qemuURL = func(image string) string {
+		return nbdURL(control.Disk{Export: volume + "/" + image, Socket: node.DiskSocket()})
+	}
 	s.create = func(ctx context.Context, image string, sizeBytes int64) ([]string, error) {
-		agent := control.NewClient(n1.Socket())
+		agent := control.NewClient(node.Socket())
 		defer agent.Close()
 		if err := cluster.of(image).allocate(ctx, sizeBytes); err != nil {
 			return nil, err
@@ -53,7 +64,7 @@ func startTrinas(ctx context.Context, l *lab.Lab, name string) (*system, error) 
 		return []string{"--ioengine=nbd", "--uri=" + nbdURL(disk)}, err
 	}
 	s.remove = func(ctx context.Context, image string) error {
-		if _, err := n1.CLI(ctx, "image", "deactivate", volume, image); err != nil {
+		if _, err := node.CLI(ctx, "image", "deactivate", volume, image); err != nil {
 			return err
 		}
 		return cluster.of(image).allocate(ctx, 0)
@@ -66,9 +77,12 @@ func startTrinas(ctx context.Context, l *lab.Lab, name string) (*system, error) 
 				}
 			}
 		}
+		if s.onSecondary {
+			return l.SetPrimary(ctx, volume, l.Nodes[1])
+		}
 		return cluster.ready(ctx)
 	}
-	return s, nil
+	return s
 }
 
 // evictObjects drops the images' data below a data directory from the page cache.
@@ -92,12 +106,16 @@ var cephScript string
 
 // startCeph starts Ceph on the lab's disk, with room for capacityBytes. It ends with the lab.
 func startCeph(ctx context.Context, l *lab.Lab, capacityBytes int64) (*system, error) {
-	dir := filepath.Join(l.Dir, "ceph")
 	host, _, err := l.AddHost(ctx, "ceph")
 	if err != nil {
 		return nil, err
 	}
-	if _, err := host.Output(ctx, "sh", "-c", cephScript, "sh", dir, strconv.FormatInt(capacityBytes>>20, 10)); err != nil {
+	return startCephOn(ctx, host, filepath.Join(l.Dir, "ceph"), capacityBytes)
+}
+
+// startCephOn runs ceph.sh on a host, with its optional arguments.
+func startCephOn(ctx context.Context, host *lab.Host, dir string, capacityBytes int64, more ...string) (*system, error) {
+	if _, err := host.Output(ctx, "sh", append([]string{"-c", cephScript, "sh", dir, strconv.FormatInt(capacityBytes>>20, 10)}, more...)...); err != nil {
 		return nil, fmt.Errorf("start Ceph: %w", err)
 	}
 	listed, err := os.ReadFile(filepath.Join(dir, "pids"))
@@ -117,6 +135,7 @@ func startCeph(ctx context.Context, l *lab.Lab, capacityBytes int64) (*system, e
 		_, err := s.output(ctx, "rbd", "create", image, "--size", fmt.Sprint(sizeBytes>>20, "M"))
 		return []string{"--ioengine=rbd", "--pool=rbd", "--rbdname=" + image}, err
 	}
+	s.qemuURL = func(image string) string { return "rbd:rbd/" + image }
 	s.remove = func(ctx context.Context, image string) error {
 		_, err := s.output(ctx, "rbd", "remove", "--no-progress", image)
 		return err

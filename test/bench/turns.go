@@ -26,6 +26,9 @@ type work struct {
 	once  func(ctx context.Context, r *rival, n uint64) error // request number n
 }
 
+// onSecondary ends the name of a work for which the primary is on another node than the client.
+const onSecondary = ", on a secondary"
+
 func works() []work {
 	write := func(size int, flushEvery uint64) func(context.Context, *rival, uint64) error {
 		return func(ctx context.Context, r *rival, n uint64) error {
@@ -50,6 +53,7 @@ func works() []work {
 		}},
 		{"4 KiB write, depth 1, flush each", 1, write(4096, 1)},
 		{"4 KiB write, depth 16, flush every 16", 16, write(4096, 16)},
+		{"4 KiB write, depth 16" + onSecondary, 16, write(4096, 16)},
 		{"1 MiB write, depth 4", 4, write(1<<20, 16)},
 		{"4 KiB read, depth 1", 1, func(ctx context.Context, r *rival, n uint64) error {
 			_, _, err := r.nfs.Read(ctx, r.file, n*81001%(turnsFileBytes/4096)*4096, 4096)
@@ -179,6 +183,13 @@ func (r *rival) close() error {
 
 // turn has the program work for turnTime.
 func (r *rival) turn(ctx context.Context, k work) (turn, error) {
+	primary := r.lab.Nodes[0]
+	if strings.HasSuffix(k.name, onSecondary) {
+		primary = r.lab.Nodes[1]
+	}
+	if err := r.lab.SetPrimary(ctx, volume, primary); err != nil {
+		return turn{}, err
+	}
 	before, err := r.processorTime()
 	if err != nil {
 		return turn{}, err

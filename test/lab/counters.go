@@ -89,17 +89,24 @@ func (m Metrics) Value(name string) (float64, error) {
 
 // ReceivedBytes returns the kernel's count of the bytes that the node has received from the lab's
 // network, headers included. A restart of the agent does not reset it.
-func (n *Node) ReceivedBytes() (received int64, err error) {
+func (n *Node) ReceivedBytes() (int64, error) { return n.portCounter(0) }
+
+// SentBytes is the same for the bytes that it has sent.
+func (n *Node) SentBytes() (int64, error) { return n.portCounter(8) }
+
+// portCounter returns a column of the node's port in /proc/net/dev.
+func (n *Node) portCounter(column int) (count int64, err error) {
 	var table []byte
 	nsErr := inNamespace(n.NS, func() { table, err = os.ReadFile("/proc/thread-self/net/dev") })
 	if err = errors.Join(nsErr, err); err == nil {
 		_, counters, _ := strings.Cut(string(table), " eth0:")
-		_, err = fmt.Sscan(counters, &received)
+		fields := strings.Fields(counters)
+		_, err = fmt.Sscan(strings.Join(fields[min(column, len(fields)):], " "), &count)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("node %s: bytes received: %w", n.Name, err)
+		return 0, fmt.Errorf("node %s: the counters of its port: %w", n.Name, err)
 	}
-	return received, nil
+	return count, nil
 }
 
 // Events counts the events in the node's log whose name begins with name, such as "resync-begin".

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"trinas/test/lab"
+)
+
+// siteDeviceBytes is the size of each node's device. Its data stays in the page cache.
+const siteDeviceBytes = 3 << 30
+
+// site is one system on three nodes, each with its own port and its own device.
+type site struct {
+	lab     *lab.Lab
+	devices []*flushDevice
+	mounts  []string
+	guests  []*system // the system as each node with data sees it
+	created int       // images so far
+}
+
+// siteKind says what runs on a site.
+type siteKind struct {
+	name    string
+	binary  string // of trinas; "": Ceph
+	witness bool
+}
+
+// open starts the system. The caller must call close, also after an error.
+func (s *site) open(ctx context.Context, set settings, kind siteKind, number int) (err error) {
+	s.lab, err = lab.Open(ctx, lab.Options{Binary: cmp.Or(kind.binary, set.binary), Dir: set.dir, Nodes: 3, Name: fmt.Sprint("o", number),
+		Witness: kind.witness, Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
+	if err != nil {
+		return err
+	}
+	for _, n := range s.lab.Nodes {
+		d, err := newFlushDevice(ctx, filepath.Join(n.Dir, "device"), siteDeviceBytes)
+		if err != nil {
+			return err
+		}
+		s.devices = append(s.devices, d)
+	}
+	if kind.binary == "" {
+		return s.startCeph(ctx)
+	}
+	return s.startTrinas(ctx, kind.name)
+}
+
+func (s *site) startTrinas(ctx context.Context, name string) error {
+	for i, n := range s.lab.Nodes {
+		device := s.devices[i].path
+		if out, err := exec.CommandContext(ctx, "mkfs.ext4", "-q", "-b", "4096", "-N", "65536", "-E", "nodiscard,lazy_itable_init=0", device).CombinedOutput(); err != nil {
+			return fmt.Errorf("mkfs.ext4 %s: %w: %s", device, err, out)
+		}
+		if err := errors.Join(os.MkdirAll(n.DataDir(), 0o700), unix.Mount(device, n.DataDir(), "ext4", 0, "")); err != nil {
+			return fmt.Errorf("mount %s: %w", device, err)
+		}
+		s.mounts = append(s.mounts, n.DataDir())
+		if err := os.Chmod(n.DataDir(), 0o700); err != nil {
+			return err
+		}
+	}
+	cluster, err := startCluster(ctx, s.lab)
+	for _, n := range s.lab.Servers() {
+		if err == nil {
+			s.guests = append(s.guests, trinasAt(s.lab, cluster, n, name))
+		}
+	}
+	return err
+}
+
+func (s *site) startCeph(ctx context.Context) error {
+	first := s.lab.Nodes[0]
+	args := []string{first.Addr, lab.Subnet}
+	for i, n := range s.lab.Nodes {
+		args = append(args, n.NS+":"+s.devices[i].path)
+	}
+	ceph, err := startCephOn(ctx, first.Host, filepath.Join(s.lab.Dir, "ceph"), siteDeviceBytes, args...)
+	for _, n := range s.lab.Nodes {
+		if err == nil {
+			at := *ceph
+			at.host = n.Host
+			s.guests = append(s.guests, &at)
+		}
+	}
+	return err
+}
+
+// close removes the site's files, unless keep is set.
+func (s *site) close(keep bool) error {
+	if s.lab == nil {
+		return nil
+	}
+	s.setFlushTime(0)
+	errs := []error{s.lab.Close()}
+	for _, dir := range s.mounts {
+		errs = append(errs, unix.Unmount(dir, 0))
+	}
+	for _, d := range s.devices {
+		errs = append(errs, d.close())
+	}
+	if err := errors.Join(errs...); err != nil || keep {
+		return errors.Join(err, fmt.Errorf("logs are in %s", s.lab.Dir))
+	}
+	return s.lab.Remove()
+}
+
+func (s *site) setFlushTime(each time.Duration) {
+	for _, d := range s.devices {
+		d.flushTime.Store(int64(each))
+	}
+}
+
+// newImage creates an empty image for a guest on a node, counted from 0.
+func (s *site) newImage(ctx context.Context, node int, sizeBytes int64) (name string, options []string, err error) {
+	s.created++
+	name = fmt.Sprintf("disk%d.img", s.created)
+	options, err = s.guests[node].create(ctx, name, sizeBytes)
+	return name, options, err
+}
+
+// busiest returns how much the counter of any node has grown at most during do.
+func (s *site) busiest(counter func(node int) (int64, error), do func() error) (int64, error) {
+	grown := make([]int64, len(s.lab.Nodes))
+	add := func(sign int64) (err error) {
+		for node := range grown {
+			count, failed := counter(node)
+			grown[node], err = grown[node]+sign*count, errors.Join(err, failed)
+		}
+		return err
+	}
+	err := errors.Join(add(-1), do(), add(1))
+	return slices.Max(grown), err
+}
+
+func (s *site) sentBytes(node int) (int64, error) { return s.lab.Nodes[node].SentBytes() }
+
+func (s *site) flushes(node int) (int64, error) { return s.devices[node].flushes.Load(), nil }

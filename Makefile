@@ -54,7 +54,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model overwrites soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo overwrites soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -251,10 +251,17 @@ bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (
 	packaging/deps.sh $(SCALE_PACKAGES)
 	build/bench -binary build/trinas -client scale $(BENCH_FLAGS)
 
-bench-model: ## the write path on models of SSDs, and background work on hard disks, in virtual time
+bench-model: ## the write path on models of ports and SSDs, and background work on hard disks, in virtual time
 	mkdir -p build
 	MODEL_SCALE=16 GOMEMLIMIT=5GiB $(GO_TEST) -v ./replica/sim -run TestHardware_ >build/model.log; \
 	status=$$?; grep -oE 'model: .*|.*(FAIL|expected).*' build/model.log; exit $$status
+
+# The agents run from a temporary folder, because a profile names its program.
+pgo: build/bench ## record packaging/trinas.pgo, the profile by which the package is optimised (as root)
+	packaging/deps.sh $(BENCH_PACKAGES)
+	dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && CGO_ENABLED=0 $(GO) build -trimpath -o $$dir/trinas ./agent && \
+	build/bench -binary $$dir/trinas -profiles $$dir -image 256 -seconds 5 && \
+	$(GO) tool pprof -proto -output packaging/trinas.pgo $$dir/*.pprof
 
 overwrites: build/trinas build/overwrites ## the share of a real guest's writes that could bypass the log (as root; OVERWRITES_FLAGS=-points)
 	packaging/deps.sh $(OVERWRITES_PACKAGES)

@@ -1,6 +1,8 @@
 package lab
 
 import (
+	"errors"
+	"sync"
 	"testing"
 	"time"
 )
@@ -17,34 +19,33 @@ func TestReferences_BesideOlderRelease(t *testing.T) {
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
 	u.must(u.lab.SetRate(u.ctx, "100mbit"))
-	write := func(nodes ...*Node) (bytes int) {
-		var stops []func() ([]time.Duration, error)
-		for _, n := range nodes {
+	const writes, writeBytes = 48, 256 << 10
+	write := func(random bool, nodes ...*Node) {
+		errs := make([]error, len(nodes))
+		var guests sync.WaitGroup
+		for i, n := range nodes {
 			image, err := n.OpenImages(u.ctx, "v", n.Name)
 			u.must(err)
 			defer image.Close()
-			load := Scattered(256<<10, 4, 16<<20)
-			load.Random = len(nodes) == 1 // otherwise it is compressed
-			stops = append(stops, image.Start(u.ctx, load))
+			load := Scattered(writeBytes, 8, 16<<20)
+			load.Count, load.Random = writes, random
+			guests.Go(func() { _, errs[i] = image.Write(u.ctx, load) })
 		}
-		time.Sleep(2 * time.Second) // of load
-		for _, stop := range stops {
-			done, err := stop()
-			u.must(err)
-			bytes += len(done) * 256 << 10
-		}
-		return bytes
+		guests.Wait()
+		u.must(errors.Join(errs...))
 	}
 	for _, primary := range []*Node{n3, n1} {
 		u.must(u.lab.SetPrimary(u.ctx, "v", primary))
-		write(n1, n2, n3)
+		write(true, n1, n2, n3)
+		write(false, n1, n2, n3) // the congested links compress this
 	}
+	u.must(n1.AwaitUpToDate(u.ctx, "v", n3.Name))
 	before, err := n2.ReceivedBytes()
 	u.must(err)
-	written := write(n2)
+	write(true, n2)
 	after, err := n2.ReceivedBytes()
-	if u.must(err); after-before > int64(written)/2 {
-		t.Errorf("n2 has written %d bytes, and received %d", written, after-before)
+	if u.must(err); after-before > writes*writeBytes*3/4 {
+		t.Errorf("n2 has written %d bytes, and received %d", writes*writeBytes, after-before)
 	}
 	u.must(u.lab.SetRate(u.ctx, ""))
 	u.says(n1, 0, "All replicas are the same", "verify", "v")

@@ -77,12 +77,13 @@ type Node struct {
 type Peer struct {
 	Listen    string `toml:"listen"`
 	Advertise string `toml:"advertise"` // "": found out by AdvertiseAddress
-	Compress  bool   `toml:"compress"`
-	Network   string `toml:"network"` // in CIDR notation; "": none
+	Network   string `toml:"network"`   // in CIDR notation; "": none
 
 	// Fallback lists "IP:port" or FallbackCorosync. It is a pointer so that Peer stays comparable,
 	// as it was released.
 	Fallback *[]string `toml:"fallback"`
+
+	Compress bool `toml:"compress"`
 }
 
 func (p Peer) fallbacks() []string {

@@ -60,7 +60,7 @@ func TestDaemon_DerivedLimits(t *testing.T) {
 		t.Errorf("default options: %+v", o)
 	}
 	d.config.Verify.Rate = config.MiB
-	if o := d.replicaOptions(limits); o.VerifyBytesPerSecond != 1<<20 || o.VerifyRateFollowsData {
+	if o := d.replicaOptions(limits, 0); o.VerifyBytesPerSecond != 1<<20 || o.VerifyRateFollowsData {
 		t.Errorf("explicit verify.rate: %+v", o)
 	}
 }

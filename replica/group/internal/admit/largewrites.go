@@ -26,7 +26,7 @@ type largeWrites struct {
 	number, bytes int
 	limitBytes    int // applies only beyond largeLeast operations
 
-	waitedAt time.Time // when one last had to wait
+	waitedAt time.Time // when one last had to wait for the others
 
 	bytesPerSecond float64 // see LimitLargeWrites
 	schedule
@@ -60,7 +60,7 @@ func (q *Queue) chargeLarge(bytes int, now time.Time) {
 	}
 }
 
-// LargeWritesWaited reports whether a large operation has had to wait within that time.
+// LargeWritesWaited reports whether a large operation has had to wait for others within that time.
 func (q *Queue) LargeWritesWaited(within time.Duration) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

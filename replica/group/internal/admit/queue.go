@@ -137,7 +137,7 @@ func (q *Queue) Enter(ctx context.Context, r Request, obstacle func() Reason) (T
 		defer q.mu.Unlock()
 		return q.start(l, r, now), nil
 	}
-	if l.class == largeClass {
+	if l.class == largeClass && q.large.isFull() {
 		q.large.waitedAt = now
 	}
 	w := &waiter{Request: r, since: now, admitted: make(chan Ticket, 1)}

@@ -106,7 +106,7 @@ func TestVerify_FindsAndRepairs(t *testing.T) {
 		for node := uint64(1); node <= 3; node++ {
 			c.damage(node, vol, f, int64(node)<<20+77, "DAMAGE")
 		}
-		stop, stopped := make(chan struct{}), make(chan int)
+		stop, stopped, began := make(chan struct{}), make(chan int), time.Now()
 		go func() { // a writer that never pauses, on another file and on a damaged one's other extents
 			n := 0
 			for ; ; n++ {
@@ -143,8 +143,9 @@ func TestVerify_FindsAndRepairs(t *testing.T) {
 			t.Errorf("repaired %+v", repaired)
 		}
 		close(stop)
-		if n := <-stopped; n < 100 {
-			t.Errorf("%d rounds of writes went on meanwhile", n)
+		// The verifications' duration varies with the seed, so the rate counts.
+		if n := <-stopped; time.Since(began) > time.Duration(n)*5*time.Millisecond {
+			t.Errorf("%d rounds of writes went on in %s", n, time.Since(began))
 		}
 		if again := c.verify(2, vol, false); len(again.Findings) != 0 {
 			t.Errorf("after the repair: %+v", again.Findings)

@@ -71,8 +71,9 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	q.entries = appendEntries(q.entries[:0], entries)
 	slowFlush := slices.ContainsFunc(q.entries, isLarge) && g.measureFlush()
 	indirectWrites := g.Volume.Plan(q.entries, func() bool {
-		// Beside small writes the batches stay small, and each takes two flushes more than the log does.
-		return !(slowFlush && g.HasSmallWrites()) && g.hostFreeSpace().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites()
+		// Beside small writes the batches stay small, and each would hold up the log's disk for two flushes.
+		return !(slowFlush && !g.opt.OwnDisk && g.HasSmallWrites()) &&
+			g.hostFreeSpace().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites()
 	})
 	clear(q.entries)
 	if n := len(indirectWrites); n > 0 {

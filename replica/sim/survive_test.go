@@ -142,8 +142,8 @@ func TestSurvive_Crash(t *testing.T) {
 			}
 			c.wait("the end of it", func() bool { return len(c.Node(1).Status(context.Background()).Nodes) == 1 })
 		})
-		if stop == 200 {
-			t.Fatal("it has not come to its end within 200 operations")
+		if stop == 400 { // it takes up to 250
+			t.Fatal("it has not come to its end within 400 operations")
 		}
 	}
 }

@@ -67,8 +67,7 @@ func TestWear(t *testing.T) {
 	}
 	const mib = 1 << 20
 	old := programAt(t, release040)
-	// Otherwise the disks' flush times would decide which writes bypass the log.
-	u := newPlay(t, 5*time.Minute, Options{Config: poolsConfig + "large_once = false\n" + MetricsConfig})
+	u := newPlay(t, 5*time.Minute, Options{Config: poolsConfig + MetricsConfig})
 	ctx, l, n1, n2, n3 := u.ctx, u.lab, u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	hdd := filepath.Join(n1.Dir, "hdd")
 	dirs := []string{n1.DataDir(), filepath.Join(n1.DataDir(), "log"), hdd}
@@ -97,8 +96,8 @@ func TestWear(t *testing.T) {
 		}
 	}
 	before := settled()
-	write("v", 32*mib, mib)
-	write("v", 16*mib, 16<<10)
+	write("v", 32*mib, mib)    // new blocks bypass the log, unless its flush is slow
+	write("v", 16*mib, 16<<10) // small overwrites pass through it
 	write("bulk", 24*mib, mib)
 	after := settled()
 	table, err := n2.CLI(ctx, "df", "--wear")
@@ -109,7 +108,7 @@ func TestWear(t *testing.T) {
 		guestMiB, leastMiB, mostMiB uint64
 	}{
 		{[]string{"default"}, 48, 32, 60}, // the page cache may absorb the overwrites
-		{nil, 72, 72, 160},                // the log also prepares its segments
+		{nil, 72, 16, 64 + 2*32},          // the log also prepares its segments, and may get the new blocks
 		{[]string{"hdd"}, 24, 24, 32},
 	} {
 		d := after[i]

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"trinas/replica/group/internal/admit"
+	"trinas/replica/internal/backlog"
 )
 
 // At each tick, the leader decides how the members are to forward writes (forwardingAdvice), from the large
@@ -22,10 +23,9 @@ const (
 	paceLagBytes = lagBytes / 4
 	// catchUpShare is the part of a lagging member's speed that new large writes get.
 	catchUpShare = 0.75
-	// A member does not set the pace if it takes the log outlierFactor times slower than that grows, if it
+	// A member does not set the pace if it takes the log backlog.Outlier times slower than that grows, if it
 	// has taken nothing for lagTicks, or if it has missed silentBeats heartbeats.
-	outlierFactor = 4
-	silentBeats   = 3
+	silentBeats = 3
 
 	// busyBytesPerSecond is the traffic below which nothing is paced or pushed.
 	busyBytesPerSecond = 256 << 10
@@ -160,7 +160,7 @@ func (g *Group) judgeFollower(id uint64, pr *tracker.Progress, now time.Duration
 		m.state = keepingUp
 	case pr.IsLearner, pr.State == tracker.StateSnapshot, l.resyncing, pr.Match < t.large[0].index,
 		l.slowLog, l.diskStalled, g.linkFaulty(id), !member.heardWithin(silentBeats*g.opt.Heartbeat, now),
-		m.stalledTicks >= lagTicks, speed*outlierFactor < t.committed.perSecond:
+		m.stalledTicks >= lagTicks, speed*backlog.Outlier < t.committed.perSecond:
 		m.state = farBehind
 	default:
 		m.state = lagging

@@ -53,8 +53,8 @@ func (r Report) Delay(c Cost) time.Duration {
 	return min(time.Duration(float64(c.Time(r.PerSeek))*min(slowdown*slowdown, mostSlowdown)), longestDelay)
 }
 
-// outlier is how many times slower than the majority's disks a disk may be, and still set the pace.
-const outlier = 4
+// Outlier is how many times slower than the majority's disks a disk may be, and still set the pace.
+const Outlier = 4
 
 // Slowest returns the report that sets a volume's pace. reports are those of its working voters, and
 // majority is the number of voters that a commit needs. It reorders reports.
@@ -63,7 +63,7 @@ const outlier = 4
 func Slowest(reports []Report, majority int) (slowest Report) {
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.PerSeek, b.PerSeek) })
 	for i, r := range reports {
-		if i >= majority && r.PerSeek > outlier*reports[majority-1].PerSeek {
+		if i >= majority && r.PerSeek > Outlier*reports[majority-1].PerSeek {
 			break
 		}
 		slowest = Report{max(slowest.Backlog, r.Backlog), r.PerSeek}

@@ -100,6 +100,11 @@ func TestWear(t *testing.T) {
 	write("v", 16*mib, 16<<10) // small overwrites pass through it
 	write("bulk", 24*mib, mib)
 	after := settled()
+	page, err := n1.Metrics(ctx)
+	u.must(err)
+	bypassed, err := page.Value(`trinas_deposited_bytes_total{volume="v"}`)
+	u.must(err)
+	loggedMiB := 32 - uint64(bypassed)/mib // of the new blocks
 	table, err := n2.CLI(ctx, "df", "--wear")
 	u.must(err)
 	t.Logf("\n%s", table)
@@ -107,8 +112,8 @@ func TestWear(t *testing.T) {
 		pools                       []string
 		guestMiB, leastMiB, mostMiB uint64
 	}{
-		{[]string{"default"}, 48, 32, 60}, // the page cache may absorb the overwrites
-		{nil, 72, 16, 64 + 2*32},          // the log also prepares its segments, and may get the new blocks
+		{[]string{"default"}, 48, 32, 60},                       // the page cache may absorb the overwrites
+		{nil, 72, 16 + loggedMiB, 64 + 2*max(loggedMiB, 4) - 8}, // the log also prepares its segments; the first 4 MiB never bypass it
 		{[]string{"hdd"}, 24, 24, 32},
 	} {
 		d := after[i]

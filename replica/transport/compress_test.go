@@ -127,3 +127,14 @@ func TestCompression_UnpackedSizeIsBounded(t *testing.T) {
 		t.Errorf("a huge call: %v", err)
 	}
 }
+
+// BenchmarkPackRandom shows what data that cannot be compressed costs on a congested link.
+func BenchmarkPackRandom(b *testing.B) {
+	z, payload := compressor{}, randomBytes(1<<20)
+	b.SetBytes(int64(len(payload)))
+	for b.Loop() {
+		if z.pack(payload) != nil {
+			b.Fatal("random data was compressed")
+		}
+	}
+}

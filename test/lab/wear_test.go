@@ -6,29 +6,15 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"trinas/agent/load"
 	"trinas/test/need"
 )
-
-// mountLoop mounts a new file system at dir, on a loop device that nothing else writes to.
-func (u *play) mountLoop(dir, kind string) {
-	u.t.Helper()
-	u.must(os.MkdirAll(dir, 0o700))
-	const script = `image=$(mktemp -p "$2") && truncate -s 2G "$image" && mkfs.$1 -q "$image" && mount -o loop "$image" "$0"`
-	if out, err := exec.Command("sh", "-c", script, dir, kind, u.lab.Dir).CombinedOutput(); err != nil {
-		u.t.Skipf("this machine cannot mount %s on a loop device: %v: %s", kind, err, out)
-	}
-	u.t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
-}
 
 // wearOfN1 returns n1's disks as trinas df --wear on n2 has them, once their period is at least leastSec.
 func (u *play) wearOfN1(leastSec float64) (disks []load.DiskWear) {
@@ -72,7 +58,7 @@ func TestWear(t *testing.T) {
 	hdd := filepath.Join(n1.Dir, "hdd")
 	dirs := []string{n1.DataDir(), filepath.Join(n1.DataDir(), "log"), hdd}
 	for i, kind := range []string{"xfs", "xfs", "btrfs"} {
-		u.mountLoop(dirs[i], kind)
+		mountLoop(t, dirs[i], kind, "2G")
 	}
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))

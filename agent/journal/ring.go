@@ -123,6 +123,7 @@ func entryOf(rec slog.Record, attrs []slog.Attr) Entry {
 	take := func(a slog.Attr) bool {
 		value := a.Value.Resolve().String()
 		switch a.Key {
+		case "": // slog's handlers must ignore an empty attribute
 		case "event":
 			e.Event = value
 		case "volume":

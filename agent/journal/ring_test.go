@@ -19,7 +19,7 @@ func TestRing_Entries(t *testing.T) {
 		ring := NewRing("")
 		var sent strings.Builder
 		log := slog.New(ring.Over(slog.NewTextHandler(&sent, &slog.HandlerOptions{Level: slog.LevelWarn})))
-		log.Info("waits", "event", "agent-waiting")
+		log.Info("waits", "event", "agent-waiting", slog.Attr{})
 		ring.Name("n1")
 		node := log.With("node", "n1")
 		node.Warn("connection lost", "event", "peer-down", "peer", "n2", "refused", true)

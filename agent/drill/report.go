@@ -187,7 +187,7 @@ func (r *Report) moveTable() table {
 	}
 	for i, took := range published() {
 		cells := make([]string, len(head)+2)
-		cells[0], cells[len(cells)-2] = fmt.Sprintf("published set-up, transition %d", i+1), millis(took)
+		cells[0], cells[len(cells)-2] = fmt.Sprintf("for comparison: DRBD 8, migration %d", i+1), millis(took)
 		t.row(cells...)
 	}
 	return t

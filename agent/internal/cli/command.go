@@ -26,6 +26,8 @@ type cli struct {
 
 	// client returns the agent that --socket names. It is closed when the command ends.
 	client func() *control.Client
+	// collect takes the results that print gets, while a command runs for several volumes.
+	collect func(term.Result)
 }
 
 // New builds the command tree. Commands print results to out, and warnings and progress to errOut.
@@ -42,7 +44,10 @@ A write is acknowledged once a majority of the volume's nodes has it on disk.
 
 To set up a cluster, run "trinas init" on the first node, "trinas join" on the others, and then
 "trinas volume create". "trinas health" says whether all is well. The manual is in
-/usr/share/doc/trinas/docs, or below the PREFIX of "make install".`,
+/usr/share/doc/trinas/docs, or below the PREFIX of "make install".
+
+Where a command takes VOLUME|GUEST, a guest's number stands for its part of each volume that it
+uses. The JSON then has one result for each volume, as it has for "trinas image list" without one.`,
 		Example: `  trinas init --name office
   trinas volume create vms
   trinas status`,
@@ -63,6 +68,7 @@ To set up a cluster, run "trinas init" on the first node, "trinas join" on the o
 	root.Flags().BoolVarP(&showVersion, "version", "V", false, "print the version of this program")
 	c.addCommands(root)
 	c.applyConventions(root)
+	hideAliases(root)
 	return root
 }
 
@@ -101,6 +107,10 @@ func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
 // print writes a result as JSON if --json was given, and otherwise as text.
 func (c *cli) print(what term.Result) error {
+	if c.collect != nil {
+		c.collect(what)
+		return nil
+	}
 	if c.json {
 		return c.out.JSON(what.Value, true)
 	}

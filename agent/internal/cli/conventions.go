@@ -1,21 +1,25 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"trinas/replica/text"
+	"trinas/agent/internal/term"
 )
 
-// applyConventions gives a command, and all commands below it, what they have in common: aliases,
-// usage errors, suggestions for mistyped names, durations in days, the refusal of repeated flags, and
-// colour. A new command gets these without any code of its own.
+// applyConventions gives a command, and all commands below it, what they have in common: other spellings,
+// lists of all volumes, guests' numbers, usage errors, suggestions for mistyped names, durations in days, the
+// refusal of repeated flags, and colour. A new command gets these by its name and its usage line.
 func (c *cli) applyConventions(cmd *cobra.Command) {
+	addList(cmd)
 	for _, sub := range cmd.Commands() {
 		addAliases(sub)
 		c.applyConventions(sub)
@@ -30,17 +34,29 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			defer c.client().Close()
 			if !c.json {
-				c.out.Highlights = highlightsOf(cmd.CommandPath())
+				c.out.Highlights = highlightsOf(shownPath(cmd))
 			}
-			return c.suggestName(cmd, run(cmd, args))
+			return c.suggestName(cmd, c.runOnVolumes(cmd, args, run))
 		}
 	}
 }
 
+// spellings are the sets of names that mean the same. A command with one of them gets the others too.
+var spellings = [][]string{
+	{"list", "ls"},
+	{"delete", "remove", "rm", "del", "destroy"},
+	{"delete-snapshot", "remove-snapshot", "rm-snapshot", "delsnapshot"},
+	{"verify", "scrub"},
+	{"umount", "unmount"},
+}
+
+// standsFor has the commands that do in their group what others call by a usual name.
+var standsFor = map[string]string{"trinas mirror status": "list", "trinas ha status": "list", "trinas trash empty": "delete"}
+
 // addAliases gives a command the other usual names for it, unless a sibling has that name.
 func addAliases(cmd *cobra.Command) {
-	for _, names := range [][]string{{"list", "ls"}, {"rm", "delete", "remove"}, {"verify", "scrub"}} {
-		if !slices.Contains(names, cmd.Name()) {
+	for _, names := range spellings {
+		if !slices.Contains(names, cmp.Or(standsFor[cmd.CommandPath()], cmd.Name())) {
 			continue
 		}
 		for _, name := range names {
@@ -49,6 +65,32 @@ func addAliases(cmd *cobra.Command) {
 			}
 		}
 	}
+}
+
+// hideAliases makes the help show each command under one name.
+func hideAliases(root *cobra.Command) {
+	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), "{{if gt (len .Aliases) 0}}", "{{if false}}", 1))
+}
+
+// selfListing has the groups whose own command prints their list.
+var selfListing = []string{"trinas points", "trinas health"}
+
+// addList gives such a group a hidden command "list" that does the same.
+func addList(group *cobra.Command) {
+	if !slices.Contains(selfListing, group.CommandPath()) {
+		return
+	}
+	list := &cobra.Command{Use: strings.Replace(group.Use, group.Name(), "list", 1), Short: group.Short, Hidden: true,
+		Args: group.Args, ValidArgsFunction: group.ValidArgsFunction, RunE: group.RunE}
+	group.AddCommand(list)
+}
+
+// shownPath returns the path under which the help shows a command.
+func shownPath(cmd *cobra.Command) string {
+	if cmd.Hidden && cmd.Name() == "list" {
+		return cmd.Parent().CommandPath()
+	}
+	return cmd.CommandPath()
 }
 
 // subcommand returns the command directly below parent with this name or alias, or nil.
@@ -61,62 +103,100 @@ func subcommand(parent *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// acceptDays makes a duration flag read its value as the configuration file does.
-func acceptDays(f *pflag.Flag) {
-	if f.Value.Type() != "duration" {
-		return
-	}
-	f.Value = durationFlag{f.Value}
-	if f.DefValue == time.Duration(0).String() {
-		f.DefValue = "0" // the help leaves out only this form of a zero default
-	}
-}
+// oneVolumeAtATime is the annotation of a command whose RunE needs a volume, even if its Args allow none.
+// It then runs for each volume.
+const oneVolumeAtATime = "one-volume-at-a-time"
 
-type durationFlag struct{ pflag.Value }
+// guestNumber matches the numbers that Proxmox gives its guests.
+var guestNumber = regexp.MustCompile(`^[1-9][0-9]{2,8}$`)
 
-func (f durationFlag) Set(value string) error {
-	d, err := text.ParseDuration(value)
+// runOnVolumes runs a command once, or once for each volume that its arguments stand for.
+func (c *cli) runOnVolumes(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
+	takesGuest := len(args) == 1 && strings.Contains(cmd.Use, "VOLUME|GUEST") && guestNumber.MatchString(args[0])
+	if !takesGuest && (len(args) > 0 || cmd.Annotations[oneVolumeAtATime] == "") {
+		return run(cmd, args)
+	}
+	all, err := c.client().Volumes(cmd.Context())
 	if err != nil {
 		return err
 	}
-	return f.Value.Set(d.String())
-}
-
-// refuseRepetition makes a flag that takes one value refuse a second one, which would silently replace
-// the first. The values of a list add up.
-func refuseRepetition(f *pflag.Flag) {
-	switch f.Value.(type) {
-	case pflag.SliceValue, *rulesFlag, *singleFlag:
-	default:
-		if f.Value.Type() != "stringToString" {
-			f.Value = &singleFlag{Value: f.Value}
+	var volumes []string
+	for _, v := range all {
+		volumes = append(volumes, v.Name)
+	}
+	if takesGuest {
+		if slices.Contains(volumes, args[0]) {
+			return run(cmd, args)
+		}
+		if cmd.Flags().Set("guest", args[0]) != nil {
+			return fmt.Errorf("guest %s is the argument, and --guest names another: leave one out", args[0])
+		}
+		if err := checkFlags(cmd); err != nil {
+			return err
+		}
+		if volumes, err = c.volumesOfGuest(cmd.Context(), args[0], cmd.Parent().Name() == "trash"); err != nil {
+			return err
 		}
 	}
+	slices.Sort(volumes)
+	return c.runForEach(slices.Compact(volumes), func(volume string) error { return run(cmd, []string{volume}) })
 }
 
-// rulesFlag is a string of rules with commas between them. Its values add up.
-type rulesFlag string
-
-func (f *rulesFlag) String() string { return string(*f) }
-func (f *rulesFlag) Type() string   { return "string" }
-
-func (f *rulesFlag) Set(value string) error {
-	*f = rulesFlag(strings.TrimPrefix(f.String()+","+value, ","))
-	return nil
-}
-
-type singleFlag struct {
-	pflag.Value
-	first *string
-}
-
-func (f *singleFlag) Set(value string) error {
-	if f.first != nil && *f.first != value {
-		return errors.New("it is given twice, and takes one value: leave one out, or run the command once for each")
+// volumesOfGuest returns the volumes that have disks of a guest, and, if removed is set, its trash or the points
+// that it has left. A volume may occur twice.
+func (c *cli) volumesOfGuest(ctx context.Context, guest string, removed bool) (volumes []string, err error) {
+	protection, err := c.client().Protection(ctx, "", guest, false)
+	if err != nil {
+		return nil, err
 	}
-	err := f.Value.Set(value)
-	if err == nil {
-		f.first = &value
+	for _, v := range protection.Volumes {
+		if v.Error != "" {
+			return nil, fmt.Errorf("the guests in volume %s are unknown: %s; name a volume, and add --guest %s", v.Volume, v.Error, guest)
+		}
+		for _, g := range slices.Concat(v.Guests, v.Former) {
+			if g.Guest == guest && (removed || !g.Removed && !g.Moved) {
+				volumes = append(append(volumes, v.Volume), g.Volumes...)
+			}
+		}
 	}
-	return err
+	if removed {
+		trash, err := c.client().Trash(ctx, "")
+		if err != nil {
+			return nil, err
+		}
+		for _, d := range trash {
+			if d.Guest == guest {
+				volumes = append(volumes, d.Volume)
+			}
+		}
+	}
+	if len(volumes) == 0 {
+		return nil, fmt.Errorf("%s is neither a volume nor a guest with disks: see trinas volume list, trinas points and trinas trash list", guest)
+	}
+	return volumes, nil
+}
+
+// runForEach prints the results of a command for several volumes as one: in JSON by the volumes' names, and as
+// text below them. A failure for one volume does not hide the others.
+func (c *cli) runForEach(volumes []string, run func(volume string) error) error {
+	values, texts := map[string]any{}, []string(nil)
+	var failure, status error
+	for _, volume := range volumes {
+		c.collect = func(r term.Result) {
+			if values[volume] = r.Value; len(volumes) == 1 {
+				texts = append(texts, r.Text())
+			} else {
+				texts = append(texts, "Volume "+volume+":\n"+r.Text())
+			}
+		}
+		if err := run(volume); errors.As(err, new(exitStatus)) {
+			status = err
+		} else if err != nil {
+			failure = errors.Join(failure, fmt.Errorf("volume %s: %w", volume, err))
+		}
+	}
+	if c.collect = nil; len(volumes) == 0 {
+		texts = []string{noVolumes}
+	}
+	return cmp.Or(c.print(term.Result{Value: values, Text: func() string { return strings.Join(texts, "\n") }}), failure, status)
 }

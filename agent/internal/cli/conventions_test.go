@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -174,6 +177,48 @@ func TestConventions_EmptyValues(t *testing.T) {
 	} {
 		if _, err := runCLI(t, args...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", args, err)
+		}
+	}
+}
+
+// Goal: lists need no volume, and a guest's number stands for its part of all its volumes, unless a volume has
+// that name. Method: a real agent.
+func TestConventions_VolumesAndGuests(t *testing.T) {
+	need.LongRun(t) // an agent
+	agent := agenttest.StartCluster(t, 1, runAgent())[0]
+	disk := filepath.Join(t.TempDir(), "disk.raw")
+	if err := os.WriteFile(disk, []byte(strings.Repeat("x", 4096)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []struct{ line, has, lacks string }{
+		{line: "image list", has: "No volumes"},
+		{line: "volume create vms"}, {line: "volume create bulk"},
+		{line: "image import vms:100/vm-100-disk-0.raw " + disk}, {line: "image import bulk:100/vm-100-disk-1.raw " + disk},
+		{line: "image import vms:101/vm-101-disk-0.raw " + disk}, {line: "image import vms:109/vm-109-disk-0.raw " + disk},
+		{line: "image snapshot monday vms:100/vm-100-disk-0.raw vms:101/vm-101-disk-0.raw"},
+		{line: "image list", has: `(?s)^Volume bulk:\n.*100-disk-1.*\n\nVolume vms:\n.*101-disk-0`},
+		{line: "image list --json", has: `(?s)^\{\s*"bulk": \[.*"vms": \[`},
+		{line: "image list vms --json", has: `^\[`},
+		{line: "image list 100", has: `(?s)100-disk-1.*100-disk-0`, lacks: "101"},
+		{line: "image list 100 --guest 101", has: "leave one out"},
+		{line: "image list 555", has: "555 is neither a volume nor a guest"},
+		{line: "image snapshots", has: `(?s)No snapshots.*100-disk-0.*101-disk-0`},
+		{line: "image snapshots 101", has: `^SNAPSHOT.*\nmonday .*101-disk-0`, lacks: "100-disk"},
+		{line: "df 101", has: "101-disk-0", lacks: "100-disk"},
+		{line: "verify --status", has: `(?s)bulk was never verified.*vms was never verified`},
+		{line: "protect 101 --keep last=2 --every 1h", has: `vms +all +off.*\n +101 +every 1h, keep last=2`},
+		{line: "points list", has: `\n101 .* every 1h`},
+		{line: "health list", has: "no-redundancy|WARNING|OK"},
+		{line: "image rm vms:109/vm-109-disk-0.raw --yes"}, {line: "image rm bulk:100/vm-100-disk-1.raw --yes"},
+		{line: "trash list 109", has: "109-disk-0", lacks: "100-disk"},
+		{line: "df 100", has: "100-disk-0", lacks: "bulk"},
+		{line: "trash rm 100", has: "the trash of guest 100 in bulk would be deleted"},
+		{line: "trash rm 100 --yes", has: "1 disk"},
+		{line: "trash restore 109 --config " + os.DevNull, has: "Guest 109 is restored"},
+	} {
+		out, err := runCLI(t, append(strings.Fields(step.line), "--socket", agent.Config.Control.Socket)...)
+		if out += printed(err); step.has == "" && err != nil || !regexp.MustCompile(step.has).MatchString(out) || step.lacks != "" && strings.Contains(out, step.lacks) {
+			t.Errorf("trinas %s:\n%s\nwant %q, and not %q", step.line, out, step.has, step.lacks)
 		}
 	}
 }

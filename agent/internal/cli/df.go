@@ -20,7 +20,7 @@ func (c *cli) dfCommand() *cobra.Command {
 	var summary, wear bool
 	var guest string
 	cmd := &cobra.Command{
-		Use:   "df [VOLUME]",
+		Use:   "df [VOLUME|GUEST]",
 		Short: "Show the space of volumes, guests and images, and when a volume will be full",
 		Long: `Shows each volume's capacity, used and free space, and then what uses the space. All sizes are
 those of one replica. Volumes on the same nodes share their free space, if they are in the same
@@ -42,7 +42,7 @@ It is unknown on ZFS. Both cover PERIOD, which starts over when the node's agent
 the average of DISK WRITES, and appears after one hour.`,
 		Example: `  trinas df
   trinas df --summary
-  trinas df vms --guest 100
+  trinas df 100
   trinas df --wear`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeVolume,
@@ -83,7 +83,7 @@ func keepGuest(space *control.Space, guest string) bool {
 // spaceText has a line for each volume, followed by its images and its other content if asked for.
 func spaceText(s control.Space, images, other bool) string {
 	if len(s.Volumes) == 0 {
-		return "No volumes. Create one: trinas volume create NAME\n"
+		return noVolumes
 	}
 	pools := poolColumn(slices.ContainsFunc(s.Volumes, func(v control.VolumeSpace) bool { return v.Pool != "" }))
 	w := term.NewTable("VOLUME", "CAPACITY", "USED", "FREE", "USE%", "PROVISIONED", "QUOTA", "GROWTH", "FULL IN"+pools.cell("POOL"))

@@ -43,7 +43,8 @@ fault is injected while a replica is not UpToDate, and only one drill runs at a 
 command ends early, the agents clean up within ` + drill.LeaseTime.String() + `. The exit status is 1 if
 anything was lost.
 
-With --guest, on a Proxmox node, it also pings a guest (with fping or ping).`,
+The rows for DRBD 8 are not measured here. They are published times of a guest's live migration
+on that system. With --guest, on a Proxmox node, the drill also pings a guest (with fping or ping).`,
 		Example: `  trinas drill handover vms
   trinas drill kill vms --rounds 10 --yes --markdown >kill.md
   trinas drill handover vms --guest 100`,

@@ -51,13 +51,15 @@ fences the image's unreachable writers: whatever their guests still write is ref
 func (c *cli) imageList() *cobra.Command {
 	var vmid string
 	cmd := &cobra.Command{
-		Use:   "list VOLUME",
-		Short: "List a volume's images, and the nodes where each is active",
-		Long: `Lists the images of VOLUME. USED includes the data that an image shares with others, and excludes
-its snapshots. "trinas df" shows how the images add up to the volume's used space.`,
-		Example: `  trinas image list vms
-  trinas image list vms --guest 100`,
-		Args:              cobra.ExactArgs(1),
+		Use:   "list [VOLUME|GUEST]",
+		Short: "List the images, and the nodes where each is active",
+		Long: `Lists the images of all volumes, of one, or of a guest. USED includes the data that an image shares
+with others, and excludes its snapshots. "trinas df" shows how the images add up to the used space.`,
+		Example: `  trinas image list
+  trinas image list vms
+  trinas image list 100`,
+		Annotations:       map[string]string{oneVolumeAtATime: "yes"},
+		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			images, err := c.client().Images(cmd.Context(), args[0], vmid)

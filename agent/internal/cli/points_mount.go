@@ -123,7 +123,6 @@ func (c *cli) pointsUnmount() *cobra.Command {
 	var m points.Mounter
 	cmd := &cobra.Command{
 		Use:     "umount DIR",
-		Aliases: []string{"unmount"},
 		Short:   "End the mount of a restore point",
 		Example: `  trinas points umount /mnt/restore`,
 		Args:    cobra.ExactArgs(1),

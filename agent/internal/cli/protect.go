@@ -21,9 +21,10 @@ func (c *cli) protectCommand() *cobra.Command {
 	var req control.ProtectRequest
 	var every time.Duration
 	cmd := &cobra.Command{
-		Use:   "protect [VOLUME]",
+		Use:   "protect [VOLUME|GUEST]",
 		Short: "Take restore points of a volume's guests on a schedule",
-		Long: `Sets the schedule of restore points for the guests in VOLUME. Without flags it shows the schedules.
+		Long: `Sets the schedule of restore points for the guests in VOLUME, or an exception for GUEST. Without
+flags it shows the schedules.
 
 A restore point holds all disks of a guest at one moment, and its configuration. It is
 crash-consistent, as after a power failure. Taking one neither locks nor freezes the guest.
@@ -41,8 +42,8 @@ Points use space for every block that a guest overwrites. When the volume has le
 space, the oldest are deleted. With "--when-full pause" they are kept, and guests pause when the
 volume is full. Root on any node can delete all points, so they do not replace backups.`,
 		Example: `  trinas protect vms --keep hourly=24,daily=7
-  trinas protect vms --guest 100 --keep last=12,daily=7 --every 5m
-  trinas protect vms --guest 101 --off`,
+  trinas protect 100 --keep last=12,daily=7 --every 5m
+  trinas protect 101 --off`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -89,10 +90,12 @@ func scheduleWords(s *control.Schedule) string {
 	return fmt.Sprintf("every %s, keep %s", secondsText(s.EverySec), s.Keep)
 }
 
+const noVolumes = "No volumes. Create one: trinas volume create NAME\n"
+
 // scheduleText has a line for each volume, and one for each guest with an exception.
 func scheduleText(p control.Protection) string {
 	if len(p.Volumes) == 0 {
-		return "No volumes. Create one: trinas volume create NAME\n"
+		return noVolumes
 	}
 	w := term.NewTable("VOLUME", "GUESTS", "RESTORE POINTS", "WHEN FULL", "TRASH")
 	for _, v := range p.Volumes {

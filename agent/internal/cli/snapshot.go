@@ -2,6 +2,8 @@ package cli
 
 import (
 	"errors"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -12,9 +14,10 @@ import (
 
 func (c *cli) imageSnapshots() *cobra.Command {
 	var held bool
+	var guest string
 	cmd := &cobra.Command{
-		Use:   "snapshots VOLUME [PATH]",
-		Short: "List the snapshots of a volume's images, or of one image",
+		Use:   "snapshots [VOLUME|GUEST [PATH]]",
+		Short: "List the snapshots of all images, or of a volume, a guest or an image",
 		Long: `Lists snapshots, the oldest first. USED is all the data of a snapshot, shared or not. With --held,
 HELD is the space that deleting it would free.
 
@@ -27,7 +30,8 @@ listed as PATH#NUMBER. "trinas image clone" and "trinas image delete-snapshot" a
 NUMBER is the field "file" in JSON.`,
 		Example: `  trinas image snapshots vms
   trinas image snapshots vms images/100/vm-100-disk-0.raw --held`,
-		Args: cobra.RangeArgs(1, 2),
+		Annotations: map[string]string{oneVolumeAtATime: "yes"},
+		Args:        cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := ""
 			if len(args) == 2 {
@@ -37,9 +41,13 @@ NUMBER is the field "file" in JSON.`,
 			if err != nil {
 				return err
 			}
+			if guest != "" {
+				list = slices.DeleteFunc(list, func(s replica.Snapshot) bool { return !strings.HasPrefix(string(s.Path), "images/"+guest+"/") })
+			}
 			return c.print(term.Show(list, snapshotTable))
 		},
 	}
+	cmd.Flags().StringVar(&guest, "guest", "", "only the snapshots of the guest with this `number`")
 	cmd.Flags().BoolVar(&held, "held", false, "show the space that deleting each would free; takes a few milliseconds per GiB")
 	return cmd
 }

@@ -54,7 +54,7 @@ func statusText(st control.Status) string {
 	if len(st.Volumes) > 0 {
 		replicaLines(w, st.Volumes...)
 	} else {
-		fmt.Fprintln(w, "No volumes. Create one: trinas volume create NAME")
+		fmt.Fprint(w, noVolumes)
 	}
 	freeSpaceLine(w, st.Volumes...)
 	for _, v := range st.Volumes {

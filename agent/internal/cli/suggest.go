@@ -33,7 +33,10 @@ func unknownCommand(parent *cobra.Command, word string) error {
 // similarCommands returns the paths of the commands that word may stand for: the one that zfs or
 // rbd call so, else those with that name elsewhere in the tree, else those with a similar name.
 func similarCommands(parent *cobra.Command, word string) (paths []string) {
-	elsewhere := map[string]string{"destroy": "delete", "add": "create", "new": "create", "info": "show", "du": "df", "iostat": "top"}
+	if parent.Name() == "node" && slices.Contains([]string{"add", "create", "new"}, word) {
+		return []string{"trinas token", "trinas join"}
+	}
+	elsewhere := map[string]string{"add": "create", "new": "create", "info": "show", "du": "df", "iostat": "top"}
 	if sub := subcommand(parent, elsewhere[word]); sub != nil {
 		return []string{sub.CommandPath()}
 	}

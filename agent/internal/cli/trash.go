@@ -2,9 +2,11 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
@@ -26,13 +28,14 @@ The oldest trash is deleted early when the volume has less than 15 % free space.
 		Args: cobra.NoArgs,
 		RunE: help,
 	}
-	cmd.AddCommand(c.trashList(), c.trashRestore(), c.trashEmpty())
+	cmd.AddCommand(c.trashList(), c.orWholeGuest(c.trashRestore()), c.trashEmpty())
 	return cmd
 }
 
 func (c *cli) trashList() *cobra.Command {
-	return &cobra.Command{
-		Use:               "list [VOLUME]",
+	var guest string
+	cmd := &cobra.Command{
+		Use:               "list [VOLUME|GUEST]",
 		Short:             "List the disks in the trash, the oldest first",
 		Example:           `  trinas trash list vms`,
 		Args:              cobra.MaximumNArgs(1),
@@ -42,9 +45,14 @@ func (c *cli) trashList() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if guest != "" {
+				disks = slices.DeleteFunc(disks, func(d control.TrashedDisk) bool { return d.Guest != guest })
+			}
 			return c.print(term.Show(disks, trashTable))
 		},
 	}
+	cmd.Flags().StringVar(&guest, "guest", "", "only the disks of the guest with this `number`")
+	return cmd
 }
 
 func trashTable(disks []control.TrashedDisk) string {
@@ -65,7 +73,9 @@ func (c *cli) trashRestore() *cobra.Command {
 		Short: "Copy one disk out of the trash",
 		Long: `Restores the disk that was last removed from PATH, there or at NEW. PATH may also be an ID from
 "trinas trash list". The command replaces no file, and changes no configuration: "qm disk rescan"
-adds the disk to its guest as an unused disk. "trinas restore" restores a whole guest.`,
+adds the disk to its guest as an unused disk.
+
+With a guest's number alone, this is "trinas restore GUEST --trash", which restores the whole guest.`,
 		Example: `  trinas trash restore vms images/100/vm-100-disk-1.raw
   trinas trash restore vms trash=4711 images/100/vm-100-disk-7.raw`,
 		Args:              cobra.RangeArgs(2, 3),
@@ -80,20 +90,58 @@ adds the disk to its guest as an unused disk. "trinas restore" restores a whole 
 	})
 }
 
+// orWholeGuest makes trash restore with only a guest's number the same as restore --trash, with its flags.
+func (c *cli) orWholeGuest(cmd *cobra.Command) *cobra.Command {
+	whole, validate, run := c.restoreCommand(), cmd.Args, cmd.RunE
+	whole.Flags().VisitAll(func(f *pflag.Flag) {
+		f.Hidden = true
+		cmd.Flags().AddFlag(f)
+	})
+	isGuest := func(args []string) bool { return len(args) == 1 && guestNumber.MatchString(args[0]) }
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if isGuest(args) {
+			return nil
+		}
+		return validate(cmd, args)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if isGuest(args) {
+			if err := cmd.Flags().Set("trash", "true"); err != nil {
+				return err
+			}
+			return whole.RunE(cmd, args)
+		}
+		cmd.Flags().Visit(func(f *pflag.Flag) {
+			if f.Hidden {
+				err = fmt.Errorf("--%s applies only to a whole guest: leave it out, or give only the guest's number", f.Name)
+			}
+		})
+		if err != nil {
+			return err
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
 func (c *cli) trashEmpty() *cobra.Command {
 	var yes bool
 	var guest string
 	cmd := &cobra.Command{
-		Use:   "empty VOLUME",
+		Use:   "empty VOLUME|GUEST",
 		Short: "Delete the disks in the trash permanently",
 		Long: `Deletes the disks in the trash of VOLUME, and the restore points of guests that have no disks any
-more. Their space is reclaimed in the background.`,
+more. With GUEST, it deletes only that guest's. The space is reclaimed in the background.`,
 		Example: `  trinas trash empty vms
-  trinas trash empty vms --guest 100 --yes`,
+  trinas trash empty 100 --yes`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := c.confirm(cmd, yes, fmt.Sprintf("the trash of %s would be deleted permanently, with the points of destroyed guests", args[0])); err != nil {
+			consequence := fmt.Sprintf("the trash of %s would be deleted permanently, with the points of destroyed guests", args[0])
+			if guest != "" {
+				consequence = fmt.Sprintf("the trash of guest %s in %s would be deleted permanently, with its points if it was destroyed", guest, args[0])
+			}
+			if err := c.confirm(cmd, yes, consequence); err != nil {
 				return err
 			}
 			done, err := c.client().EmptyTrash(cmd.Context(), args[0], guest)

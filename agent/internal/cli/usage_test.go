@@ -47,7 +47,9 @@ func TestUsage_Mistakes(t *testing.T) {
 		"stauts":                         `unknown command "stauts" for "trinas": did you mean "trinas status"?`,
 		"volme create vms --replicas 3":  `unknown command "volme" for "trinas": did you mean "trinas volume"?`,
 		"volume craete vms":              `unknown command "craete" for "trinas volume": did you mean "trinas volume create"?`,
-		"volume destroy vms":             `unknown command "destroy" for "trinas volume": did you mean "trinas volume delete"?`,
+		"node add n4":                    `unknown command "add" for "trinas node": did you mean "trinas token" or "trinas join"?`,
+		"trash restore vms a.raw --yes":  `--yes applies only to a whole guest: leave it out, or give only the guest's number`,
+		"verify":                         "missing argument VOLUME\nusage: trinas verify VOLUME [flags]",
 		"volume scrub vms":               `unknown command "scrub" for "trinas volume": did you mean "trinas mirror verify" or "trinas verify"?`,
 		"rollback":                       `unknown command "rollback" for "trinas": did you mean "trinas image rollback"?`,
 		"pve-dor":                        `unknown command "pve-dor" for "trinas": see trinas --help`,
@@ -133,12 +135,30 @@ func TestAliases(t *testing.T) {
 	for line, want := range map[string]string{
 		"volume ls": "volume list", "node ls": "node list", "image ls": "image list", "keys ls": "keys list", "rescue ls": "rescue list",
 		"volume rm": "volume delete", "volume remove": "volume delete", "node rm": "node remove", "scrub": "verify",
+		"volume destroy": "volume delete", "pool delete": "pool remove", "image delete": "image rm", "points rm": "points delete",
+		"trash rm": "trash empty", "image rm-snapshot": "image delete-snapshot", "points unmount": "points umount",
+		"mirror list": "mirror status", "ha ls": "ha status", "points ls": "points list",
 	} {
 		cmd, _, err := New(testVersion, io.Discard, io.Discard).Find(strings.Fields(line))
 		if err != nil || cmd.CommandPath() != "trinas "+want {
 			t.Errorf("trinas %s is %s, %v", line, cmd.CommandPath(), err)
 		}
 	}
+}
+
+// Goal: list works in every group that has something to list, and the help shows no second spelling.
+func TestGroups(t *testing.T) {
+	eachCommand(func(cmd *cobra.Command) {
+		if cmd.HasSubCommands() && !cmd.Hidden && cmd.Name() != "alert" && subcommand(cmd, "list") == nil {
+			t.Errorf("%s list is no command", cmd.CommandPath())
+		}
+		if strings.Contains(cmd.UsageString(), "Aliases") {
+			t.Errorf("the help of %s shows its aliases", cmd.CommandPath())
+		}
+		if strings.Contains(cmd.Use, "VOLUME|GUEST") && cmd.Flag("guest") == nil {
+			t.Errorf("%s takes a guest's number, and has no flag for it", cmd.CommandPath())
+		}
+	})
 }
 
 func TestVersionFlag(t *testing.T) {

@@ -47,8 +47,14 @@ trinas.toml(5). The exit status is 2 if damage remains, if a replica was left ou
 verification that the command waited for was stopped.`,
 		Example: `  trinas verify vms
   trinas verify vms --repair
-  trinas verify vms --status --json`,
-		Args:              cobra.ExactArgs(1),
+  trinas verify --status`,
+		Annotations: map[string]string{oneVolumeAtATime: "yes"},
+		Args: func(cmd *cobra.Command, args []string) error {
+			if status && len(args) == 0 {
+				return nil
+			}
+			return cobra.ExactArgs(1)(cmd, args)
+		},
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if status {
@@ -63,7 +69,7 @@ verification that the command waited for was stopped.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&repair, "repair", false, "overwrite damaged data with the right copy, and rewrite damaged files")
-	f.BoolVar(&status, "status", false, "only show the last or the running verification")
+	f.BoolVar(&status, "status", false, "only show the last or the running verification; without VOLUME, of all")
 	f.BoolVar(&stop, "stop", false, "stop the running verification")
 	f.BoolVar(&wait, "wait", true, "wait for the end, and show progress")
 	cmd.MarkFlagsMutuallyExclusive("repair", "status", "stop")

@@ -107,7 +107,7 @@ func (c *cli) volumeList() *cobra.Command {
 // volumeTable has a line for each volume.
 func volumeTable(vs []replica.VolumeStatus) string {
 	if len(vs) == 0 {
-		return "No volumes. Create one: trinas volume create NAME\n"
+		return noVolumes
 	}
 	pools := poolColumnOf(vs...)
 	w := term.NewTable("VOLUME", "PRIMARY", "REPLICAS", "FILES", "USED", "CLIENTS", "FREE"+pools.cell("POOL"))

@@ -32,6 +32,11 @@ PLAIN        = $(filter-out $(addprefix trinas/,$(VIRTUAL_TIME) $(WITH_AGENTS)),
 WITH_SLOW    = $(filter $(PLAIN),$(sort $(patsubst %/,trinas/%,$(dir $(shell grep -rlE --include='*.go' 'need\.LongRun|testing\.Short|test/seeds"' agent nfsgw packaging replica test)))))
 GO_TEST      = $(GO) test -count 1 -vet=off -timeout 25m
 
+# Package test/need lists here each test that this machine cannot run.
+export SKIP_LOG = $(CURDIR)/build/skipped
+LIST_SKIPS = if [ -s $(SKIP_LOG) ]; then echo "This machine has skipped these tests:"; sort -u $(SKIP_LOG) | sed 's/^/  /'; \
+	else echo "This machine has skipped no test."; fi
+
 # Debian packages by target.
 LINT_PACKAGES  = shellcheck
 UNIT_PACKAGES  = git systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs cpio chromium libjson-perl
@@ -42,7 +47,6 @@ DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
 MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind $(UML_PACKAGES) fio e2fsprogs ceph-mon ceph-osd ceph-common
-OVERWRITES_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap busybox-static e2fsprogs xfsprogs mount
 SOAK_PACKAGES  = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap e2fsprogs mount util-linux
 SCALE_PACKAGES = iproute2 iputils-ping qemu-utils
 E2E_PACKAGES   = iproute2 procps util-linux $(UML_PACKAGES) mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
@@ -54,7 +58,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo overwrites soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -68,16 +72,20 @@ build: build/trinas ## the one binary: build/trinas
 build/trinas: FORCE
 	$(GO) build -ldflags '-X main.version=$(VERSION)' -o $@ ./agent
 
-build/demo build/drill build/bench build/e2e build/boot build/seeded build/overwrites: build/%: FORCE
+build/demo build/drill build/bench build/e2e build/boot build/seeded: build/%: FORCE
 	$(GO) build -o $@ ./test/$*
 
 # The tests in virtual time do not mind waiting for a processor, so they yield to the others.
 test: ## the linters, the short tests with fixed seeds, and the demo
+	@rm -f $(SKIP_LOG)
 	@$(MAKE) -s -j 2 -O test-packages build/trinas
 	@$(MAKE) -s -j 3 -O test-short test-short-sim lint plugin-test apidiff
 	@$(MAKE) -s demo
+	@$(LIST_SKIPS)
+	@echo "The slow tests are left to make test-slow."
 
 test-packages:
+	@mkdir -p build
 	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(PLUGIN_PACKAGES) $(DEMO_PACKAGES))
 
 test-short:
@@ -103,6 +111,7 @@ lint: ## gofmt, vet, staticcheck, deadcode and shellcheck
 	shellcheck -x -P SCRIPTDIR:test/e2e $(SCRIPTS)
 	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
 	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
+	@if grep -rnE --include='*.go' --exclude-dir=need '\b[tbf]\.Skip(f|Now)?\(' agent nfsgw packaging replica test; then echo "skip tests through package test/need" >&2; exit 1; fi
 	$(GO) vet ./...
 	$(GO) vet -tags manual ./agent
 	$(GO) run $(STATICCHECK) ./...
@@ -134,6 +143,7 @@ vulncheck: ## known vulnerabilities in Go and the modules; needs the network
 test-slow: test-packages ## test-agents, test-long, test-long-sim and race-mixed, partly side by side
 	packaging/deps.sh $(RACE_PACKAGES)
 	@$(MAKE) -s -j 2 -O test-slow-real test-slow-virtual
+	@$(LIST_SKIPS)
 
 test-slow-real:
 	$(MAKE) -j 1 test-agents test-long
@@ -156,7 +166,7 @@ test-long: test-packages ## the packages that have slow tests in real time, with
 test-agents: test-packages ## the tests with agents as processes; as root also the quick scenarios of e2e
 	$(GO_TEST) -p 1 $(WITH_AGENTS:%=./%)
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
-	else echo "left out: the scenarios with a Linux NFS client, which need root and /dev/net/tun (make e2e)"; fi
+	else echo "make e2e: the scenarios with a Linux NFS client need root and /dev/net/tun" | tee -a $(SKIP_LOG); fi
 
 race: race-mixed ## the short tests in real time and the mixed simulation, with the race detector
 	CGO_ENABLED=1 $(GO_TEST) -race -short $(PLAIN)
@@ -166,10 +176,14 @@ e2e: build/trinas build/e2e ## scenarios with a real Linux NFS client: all, or S
 	test -d build/kernel || test/kernel.sh build/kernel
 	build/e2e -binary build/trinas $(E2E_FLAGS) $(S)
 
-soak: build/trinas ## two hours of Linux guests under faults, with a check for leaks (as root; SOAK_FLAGS="-duration 20m -bulk 1G -seed 7")
+build/soak-guest: test/soak/build.sh test/soak/database.sh
+	packaging/deps.sh $(SOAK_PACKAGES)
+	rm -rf $@
+	test/soak/build.sh $@
+
+soak: build/trinas build/soak-guest ## two hours of Linux guests under faults, with a check for leaks (as root; SOAK_FLAGS="-duration 45m -witness")
 	packaging/deps.sh $(SOAK_PACKAGES)
 	test -d build/kernel || test/kernel.sh build/kernel
-	test -d build/soak-guest || test/soak/build.sh build/soak-guest
 	CGO_ENABLED=0 $(GO) build -o build/soak ./test/soak
 	build/soak -binary build/trinas $(SOAK_FLAGS)
 
@@ -263,12 +277,6 @@ pgo: build/bench ## record packaging/trinas.pgo, the profile by which the packag
 	build/bench -binary $$dir/trinas -profiles $$dir -image 256 -seconds 5 && \
 	$(GO) tool pprof -proto -output packaging/trinas.pgo $$dir/*.pprof
 
-overwrites: build/trinas build/overwrites ## the share of a real guest's writes that could bypass the log (as root; OVERWRITES_FLAGS=-points)
-	packaging/deps.sh $(OVERWRITES_PACKAGES)
-	test -d build/kernel || test/kernel.sh build/kernel
-	test -d build/overwrites-guest || test/overwrites/build.sh build/kernel build/overwrites-guest
-	build/overwrites -binary build/trinas -guest build/overwrites-guest $(OVERWRITES_FLAGS)
-
 drill-local: build/trinas build/drill ## trinas drill on three agents: what losing a node costs (DRILL_FLAGS="-kill 3")
 	packaging/deps.sh $(DRILL_PACKAGES)
 	build/drill -binary build/trinas $(DRILL_FLAGS)
@@ -336,7 +344,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 ##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(OVERWRITES_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

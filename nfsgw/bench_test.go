@@ -13,6 +13,7 @@ import (
 	"trinas/nfsgw/nfs3"
 	"trinas/nfsgw/rpc"
 	"trinas/replica/volume"
+	"trinas/test/need"
 )
 
 // fakeBackend answers at once: what remains is the gateway's own cost.
@@ -101,9 +102,7 @@ func BenchmarkGateway(b *testing.B) {
 
 // TestAllocations: a 4 KiB WRITE and READ allocate next to nothing on their way.
 func TestAllocations(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make race runs the short tests, and its sync.Pool drops a quarter of all objects")
-	}
+	need.LongRun(t) // make race runs the short tests, and its sync.Pool drops a quarter of all objects
 	for name, bench := range map[string]func(*testing.B){
 		"read": func(b *testing.B) {
 			roundTrips(b, 1, nfs3.Program, nfs.NFSProcedureRead, &nfs3.ReadArgs{FH: nfs3.Handle{Volume: 1}.Bytes(), Count: 4096})

@@ -27,9 +27,7 @@ func TestPathMTU_Loopback(t *testing.T) {
 // Goal: a network that drops large packets without a word is found, one that takes them is not
 // blamed. Method: two network namespaces; the far end's interface takes 1500 bytes, then 9000.
 func TestPathMTU_BlackHole(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root for network namespaces")
-	}
+	need.Root(t, "for network namespaces")
 	if _, err := exec.LookPath("ip"); err != nil {
 		need.Missing(t, "iproute2 is not installed")
 	}

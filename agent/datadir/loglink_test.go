@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"trinas/test/need"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -17,7 +19,7 @@ func probeWithReadOnly(t *testing.T, dir, closed string) error {
 	if err == nil && os.Geteuid() == 0 {
 		runtime.LockOSThread() // the thread ends with the test, and its mounts with it
 		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
-			t.Skipf("this machine has no mount namespaces: %v", err)
+			need.Unavailable(t, "this machine has no mount namespaces: %v", err)
 		}
 		if err = unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err == nil {
 			err = unix.Mount("none", closed, "tmpfs", unix.MS_RDONLY, "")

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"trinas/test/need"
+
 	"github.com/coreos/go-systemd/v22/unit"
 	"golang.org/x/sys/unix"
 )
@@ -133,9 +135,7 @@ func TestLook(t *testing.T) {
 // Goal: files that a copy has given to somebody else are named, with the command that takes them back. Method: as in the agent's unit, root
 // has no right to pass over owners; the thread that has given it up ends with the test.
 func TestLook_Foreign(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root, to give files away")
-	}
+	need.Root(t, "to give files away")
 	h := newHost(t)
 	dir := h.make(h.disks + "/d")
 	h.write(dir+"/identity.json", "{}")

@@ -138,9 +138,7 @@ func (idle) Do(context.Context, volume.ID, *volume.Op, *volume.Result) error { r
 
 // Goal: small requests allocate nothing here.
 func TestDisk_Allocations(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make race runs the short tests, and its sync.Pool drops a quarter of all objects")
-	}
+	need.LongRun(t) // make race runs the short tests, and its sync.Pool drops a quarter of all objects
 	n := &node{shared: newShared(t), number: 1}
 	n.activate(n.image("disk", 1<<20))
 	d, _ := connect(t, New(n, Options{})).open(t, "vms/disk")

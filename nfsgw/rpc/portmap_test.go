@@ -7,13 +7,14 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 func portmapService(addrs ...string) Service {
@@ -117,8 +118,8 @@ func TestPortmap_Register(t *testing.T) {
 	} {
 		for _, network := range []string{"unix", "tcp"} {
 			t.Run(name+", "+network, func(t *testing.T) {
-				if network == "tcp" && os.Geteuid() != 0 {
-					t.Skip("needs root, for a privileged source port")
+				if network == "tcp" {
+					need.Root(t, "for a privileged source port")
 				}
 				f := &fakeRPCBind{has: slices.Concat(rpcinfo, tc.before)}
 				before := f.list()

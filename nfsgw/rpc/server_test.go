@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 const testProgram = 300000
@@ -432,7 +434,7 @@ func TestServer_Privileged(t *testing.T) {
 	}
 	root, err := Dial(context.Background(), "tcp", addr, true)
 	if err != nil {
-		t.Skip("no privileged port to be had: ", err)
+		need.Unavailable(t, "no privileged port is available: %v", err)
 	}
 	defer func() { _ = root.Close() }()
 	if _, err := root.Call(context.Background(), testProgram, 3, procEcho, nil, nil); err != nil {

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"trinas/test/need"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -28,7 +30,7 @@ func TestTune_Congestion(t *testing.T) {
 		}
 		raw.Control(func(fd uintptr) {
 			if err := unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr"); err != nil {
-				t.Skip("this kernel has no BBR:", err)
+				need.Unavailable(t, "this kernel has no BBR: %v", err)
 			}
 		})
 		tune(c, netip.MustParseAddrPort(remote))

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"maps"
 	"math"
-	"os"
 	"path"
 	"runtime"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"trinas/replica"
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/test/need"
 )
 
 // This file has what the tests of make years share. Each runs one workload twice: briefly for a young
@@ -30,10 +30,7 @@ const FiveYears = (5*365 + 30) * 24 * time.Hour
 // it skips the test.
 func YearsShare(t testing.TB, events int) int {
 	t.Helper()
-	text := os.Getenv("YEARS_PERCENT")
-	if text == "" {
-		t.Skip("make years runs it")
-	}
+	text := need.Target(t, "years", "YEARS_PERCENT")
 	percent, err := strconv.Atoi(text)
 	if err != nil || percent < 1 {
 		t.Fatalf("YEARS_PERCENT=%q is not a positive whole number: correct it", text)

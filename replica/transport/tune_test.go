@@ -4,6 +4,8 @@ import (
 	"net"
 	"testing"
 
+	"trinas/test/need"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -35,7 +37,7 @@ func TestConnection_BeginsWithoutBBR(t *testing.T) {
 	}
 	socket.Control(func(fd uintptr) {
 		if err := unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr"); err != nil {
-			t.Skip("this kernel has no BBR:", err)
+			need.Unavailable(t, "this kernel has no BBR: %v", err)
 		}
 	})
 	tuneListener(listener)

@@ -42,9 +42,7 @@ type cluster struct {
 func trinasProgram(t *testing.T) string {
 	t.Helper()
 	need.LongRun(t) // runs real agents
-	if os.Geteuid() != 0 {
-		t.Skip("mounts and network namespaces need root")
-	}
+	need.Root(t, "for mounts and network namespaces")
 	if path := os.Getenv("TRINAS_BINARY"); path != "" {
 		return path
 	}
@@ -64,7 +62,7 @@ func startCluster(t *testing.T, program string, nodes int, limit time.Duration, 
 	}
 	l, err := lab.Open(ctx, lab.Options{Binary: program, Nodes: nodes, Name: filepath.Base(t.Name()) + "-", Config: config})
 	if err != nil {
-		t.Skip(err)
+		need.Unavailable(t, "this machine cannot open a lab: %v", err)
 	}
 	c := &cluster{Lab: l, t: t, ctx: ctx, first: l.Nodes[0], control: control.NewClient(l.Nodes[0].Socket())}
 	t.Cleanup(func() { _ = l.Remove() })

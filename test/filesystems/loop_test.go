@@ -44,7 +44,7 @@ func (fs onLoop) mount(c *cluster, number int, n *lab.Node) {
 		c.run("truncate -s 640M " + file)
 		c.run(fmt.Sprintf("mkfs.%s -q %s %s", fs.name, fs.mkfsOptions, file))
 		if out, err := exec.Command("mount", "-o", "loop", file, dir).CombinedOutput(); err != nil {
-			c.t.Skipf("this machine cannot mount %s: %v: %s", fs.name, err, out)
+			need.Unavailable(c.t, "this machine cannot mount %s: %v: %s", fs.name, err, out)
 		}
 		c.t.Cleanup(func() {
 			if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil { // other tests' agents may have a copy of the mount

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"trinas/test/lab"
+	"trinas/test/need"
 )
 
 // onZFS is a pool, named as the node, on one partition. An emulated machine is too slow for more than one agent.
@@ -24,10 +25,7 @@ type onZFS struct {
 
 // needZFS gives the partition in TRINAS_ZFS_DISK, whose content the tests destroy.
 func needZFS(t *testing.T) string {
-	partition := os.Getenv("TRINAS_ZFS_DISK")
-	if partition == "" {
-		t.Skip("make zfs-test runs this")
-	}
+	partition := need.Target(t, "zfs-test", "TRINAS_ZFS_DISK")
 	return partition
 }
 

@@ -11,14 +11,14 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"trinas/test/need"
 )
 
 // Goal: apt verifies and downloads both packages of make release from a plain web server, with the
 // named key and with a throw-away key, and refuses a repository that another key has signed.
 func TestRelease(t *testing.T) {
-	if os.Getenv("RELEASE_TEST") == "" {
-		t.Skip("takes minutes: make release-test")
-	}
+	need.Target(t, "release-test", "RELEASE_TEST")
 	s, version := clone(t)
 	s.env = append(s.env, "GNUPGHOME="+newKeyring(t, "other@trinas.invalid", "release@trinas.invalid"))
 	release := filepath.Join(s.dir, "build/release")

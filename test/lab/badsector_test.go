@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/test/lab/powerdisk"
+	"trinas/test/need"
 )
 
 // Goal: what an admin sees of bad sectors. One is repaired and counted. A block that is bad on all nodes is
@@ -24,7 +25,7 @@ func TestBadSectors_AsAnAdminSeesThem(t *testing.T) {
 	for i, n := range l.Nodes {
 		d, err := powerdisk.Mount(n.DataDir(), uint64(i), 2<<30)
 		if err != nil {
-			t.Skipf("this machine cannot mount a FUSE file system: %v", err)
+			need.Unavailable(t, "this machine cannot mount a FUSE file system: %v", err)
 		}
 		t.Cleanup(func() { u.must(d.Close()) })
 		disks[n] = d

@@ -40,7 +40,7 @@ func newDiskFault(t *testing.T) *diskFault {
 	image := filepath.Join(f.n1.Dir, "disk")
 	f.shell("truncate -s 1G %s && mkfs.ext4 -q %[1]s", image)
 	if out, err := exec.Command("mount", "-o", "loop", image, f.n1.DataDir()).CombinedOutput(); err != nil {
-		t.Skipf("this machine cannot mount a loop device: %v: %s", err, out)
+		need.Unavailable(t, "this machine cannot mount a loop device: %v: %s", err, out)
 	}
 	t.Cleanup(func() {
 		_ = exec.Command("fsfreeze", "--unfreeze", f.n1.DataDir()).Run() // it is frozen only after a failure

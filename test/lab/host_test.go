@@ -17,15 +17,13 @@ import (
 // needNamespaces skips a test where namespaces cannot be had.
 func needNamespaces(t *testing.T) context.Context {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
+	need.Root(t, "for network namespaces")
 	if err := Need("ip"); err != nil {
 		need.Missing(t, err)
 	}
 	host, err := OpenHost(t.Context(), fmt.Sprint("try", labsOpened.Add(1)))
 	if err != nil {
-		t.Skip(err)
+		need.Unavailable(t, "this machine has no network namespaces: %v", err)
 	}
 	if err := host.Close(); err != nil {
 		t.Fatal(err)

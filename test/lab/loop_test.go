@@ -19,7 +19,7 @@ func mountLoop(t *testing.T, dir, kind, size string) {
 	const script = `mkdir -p -m 700 "$0" && image=$(mktemp -p /var/tmp) && trap 'rm "$image"' EXIT &&
 		truncate -s "$2" "$image" && mkfs.$1 -q "$image" && mount -o loop "$image" "$0"`
 	if out, err := exec.Command("sh", "-c", script, dir, kind, size).CombinedOutput(); err != nil {
-		t.Skipf("this machine cannot mount %s on a loop device: %v: %s", kind, err, out)
+		need.Unavailable(t, "this machine cannot mount %s on a loop device: %v: %s", kind, err, out)
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }) // it goes with the last process
 }

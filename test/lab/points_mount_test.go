@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // makeDisks is for guestfish. The disks are a partitioned one with ext4 and with XFS in LVM, one with NTFS
@@ -80,10 +82,7 @@ type pointsPlay struct {
 // Goal: the files of a point, of the trash and of a far copy can be read, and nothing stays behind.
 // Method: real agents, images and libguestfs, in an emulated machine.
 func TestPointsMount(t *testing.T) {
-	kernel := os.Getenv("POINTS_KERNEL")
-	if kernel == "" {
-		t.Skip("it takes minutes without KVM: make points-test")
-	}
+	kernel := need.Target(t, "points-test", "POINTS_KERNEL")
 	modules, _ := filepath.Glob(kernel + "/lib/modules/*")
 	t.Setenv("SUPERMIN_KERNEL", kernel+"/vmlinuz")
 	t.Setenv("SUPERMIN_MODULES", modules[0])
@@ -135,7 +134,7 @@ func (u *pointsPlay) prepare() {
 	u.says(u.far, 0, "", "volume", "create", ProxmoxStorage)
 	u.says(u.far, 0, "", "volume", "create", "bulk")
 	for _, n := range u.lab.Nodes {
-		u.addBulkStorage(n)
+		u.must(n.SetStorages(spreadVolumes...))
 	}
 	for volid, file := range map[string]string{"vms:100/vm-100-disk-0.raw": "system.raw", "bulk:100/vm-100-disk-1.qcow2": "clone.qcow2",
 		"bulk:9/base-9-disk-0.qcow2": "data.qcow2", "vms:200/vm-200-disk-0.raw": "rootfs.raw"} {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/test/lab/powerdisk"
+	"trinas/test/need"
 )
 
 // Goal: health blames a bad sector in a pool on that pool, and the commands in its advice end the problem.
@@ -23,7 +24,7 @@ func TestBadSectors_InPool(t *testing.T) {
 	u.must(os.Mkdir(failing, 0o700))
 	disk, err := powerdisk.Mount(failing, 1, 2<<30)
 	if err != nil {
-		t.Skipf("this machine cannot mount a FUSE file system: %v", err)
+		need.Unavailable(t, "this machine cannot mount a FUSE file system: %v", err)
 	}
 	t.Cleanup(func() { u.must(disk.Close()) })
 	u.must(l.Form(ctx))

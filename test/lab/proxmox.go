@@ -3,6 +3,7 @@ package lab
 import (
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 // ProxmoxStorage is the storage of Options.Proxmox, and the name of its volume.
@@ -14,7 +15,16 @@ func (n *Node) layOutProxmox() error {
 			return err
 		}
 	}
-	return os.WriteFile(filepath.Join(n.proxmox, "storage.cfg"), []byte("trinas: "+ProxmoxStorage+"\n\tcontent images,rootdir\n"), 0o600)
+	return n.SetStorages(ProxmoxStorage)
+}
+
+// SetStorages makes these volumes the node's storages, with Options.Proxmox.
+func (n *Node) SetStorages(volumes ...string) error {
+	var sections []string
+	for _, volume := range volumes {
+		sections = append(sections, "trinas: "+volume+"\n\tcontent images,rootdir\n")
+	}
+	return os.WriteFile(filepath.Join(n.proxmox, "storage.cfg"), []byte(strings.Join(sections, "\n")), 0o600)
 }
 
 // GuestFile returns the path of a VM's configuration on this node, with Options.Proxmox.

@@ -16,6 +16,7 @@ import (
 	nfs "github.com/willscott/go-nfs"
 
 	"trinas/nfsgw/nfs3"
+	"trinas/test/need"
 )
 
 // Goal: a volume that was made on the only node gets its copies when others join. One node's full disk holds up nobody: the node says so, and catches up
@@ -26,7 +27,7 @@ func TestShortages(t *testing.T) {
 	ctx, l := u.ctx, u.lab
 	for _, n := range l.Nodes {
 		if err := unix.Mount("tmpfs", n.DataDir(), "tmpfs", 0, "size=1g,nr_inodes=20000"); err != nil {
-			t.Skip(err)
+			need.Unavailable(t, "this machine cannot mount a tmpfs: %v", err)
 		}
 		defer func() { _ = unix.Unmount(n.DataDir(), unix.MNT_DETACH) }() // it goes with the last process
 	}

@@ -29,13 +29,9 @@ func newSpreadSites(t *testing.T, binary string) *play {
 	const config = "[verify]\ninterval = \"0s\"\n[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"
 	u := newPlay(t, 2*time.Minute, Options{Binary: binary, Nodes: 4, Proxmox: true, Config: config})
 	for _, n := range u.lab.Nodes {
-		u.addBulkStorage(n)
+		u.must(n.SetStorages(spreadVolumes...))
 	}
 	return u
-}
-
-func (u *play) addBulkStorage(n *Node) {
-	u.must(os.WriteFile(filepath.Join(n.proxmox, "storage.cfg"), []byte("trinas: vms\n\ntrinas: bulk\n"), 0o600))
 }
 
 // formSpread forms the sites, and gives the office guest 100. Each volume has its own primary.

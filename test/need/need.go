@@ -1,32 +1,70 @@
-// Package need ends a test that lacks a program or a commit. On a developer's machine the test is
-// skipped. Under CI it fails, so that a green run means that the test has run. It also keeps slow
-// tests out of short runs.
-//
-// Tests that lack root or a kernel feature call t.Skip instead: make deps cannot provide those.
-// Every package's tests may import this one.
+// Package need is the one place where tests are skipped. It records each test that the machine cannot
+// run, so that make test can list them and .ci/run can fail for them. Every package's tests may import
+// this one.
 package need
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 )
 
-// Missing skips the test, or fails it if the environment variable CI is set. what names the missing
-// thing, as a text or an error.
+// logVariable names the file that gets a line for each test that the machine cannot run.
+const logVariable = "SKIP_LOG"
+
+// Missing skips a test that lacks a program or a commit. what names it, as a text or an error.
 func Missing(t testing.TB, what any) {
 	t.Helper()
-	message := fmt.Sprintf("%v (make deps installs the programs that tests need)", what)
-	if os.Getenv("CI") != "" {
-		t.Fatal(message)
-	}
-	t.Skip(message)
+	Unavailable(t, "%v (make deps installs the programs that tests need)", what)
 }
 
-// LongRun skips a slow test under -short, which make test and make race use. make test-all runs it.
+// Root skips a test unless it runs as root. purpose continues "needs root".
+func Root(t testing.TB, purpose string) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		Unavailable(t, "needs root %s", purpose)
+	}
+}
+
+// Unavailable skips a test that lacks a privilege or a feature of the kernel.
+func Unavailable(t testing.TB, format string, args ...any) {
+	t.Helper()
+	reason := strings.Join(strings.Fields(fmt.Sprintf(format, args...)), " ")
+	if err := record(t.Name() + ": " + reason); err != nil {
+		t.Errorf("record that the test is skipped: %v", err)
+	}
+	t.Skip(reason)
+}
+
+func record(line string) error {
+	path := os.Getenv(logVariable)
+	if path == "" {
+		return nil
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o666)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(line + "\n") // one write, because other tests append too
+	return errors.Join(err, f.Close())
+}
+
+// LongRun skips a slow test under -short, which make test and make race use. make test-slow runs it.
 func LongRun(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("too slow for -short")
 	}
+}
+
+// Target returns the environment variable that a target of make sets for a test. Without it, it skips the test.
+func Target(t testing.TB, target, variable string) string {
+	t.Helper()
+	value := os.Getenv(variable)
+	if value == "" {
+		t.Skipf("make %s runs this test", target)
+	}
+	return value
 }

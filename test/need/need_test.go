@@ -1,27 +1,25 @@
 package need
 
-import "testing"
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
 
-type recorder struct {
-	testing.TB
-	first string
-}
-
-func (r *recorder) note(outcome string) {
-	if r.first == "" {
-		r.first = outcome
+// Goal: each test that the machine cannot run is one line of the log. One that another target runs is none.
+func TestSkips(t *testing.T) {
+	log := filepath.Join(t.TempDir(), "skipped")
+	t.Setenv(logVariable, log)
+	for name, skip := range map[string]func(*testing.T){
+		"kernel": func(t *testing.T) { Unavailable(t, "no %s:\n  refused", "FUSE") },
+		"target": func(t *testing.T) { Target(t, "years", "NEVER_SET") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			skip(t)
+			t.Error("the test continues")
+		})
 	}
-}
-
-func (r *recorder) Fatal(...any) { r.note("failed") }
-func (r *recorder) Skip(...any)  { r.note("skipped") }
-
-func TestMissing(t *testing.T) {
-	for ci, want := range map[string]string{"": "skipped", "true": "failed"} {
-		t.Setenv("CI", ci)
-		r := &recorder{TB: t}
-		if Missing(r, "a program"); r.first != want {
-			t.Errorf("with CI=%q the test is %s, want %s", ci, r.first, want)
-		}
+	if got, err := os.ReadFile(log); string(got) != "TestSkips/kernel: no FUSE: refused\n" {
+		t.Errorf("the log has %q (%v)", got, err)
 	}
 }

@@ -25,7 +25,7 @@ func seededRunner(t *testing.T, pkgs ...string) (*runner, *strings.Builder) {
 		t.Fatal(err)
 	}
 	if r.library == nil {
-		t.Skip(report.String())
+		need.Unavailable(t, "%s", &report)
 	}
 	if len(pkgs) > 0 {
 		if err := r.build(nil, pkgs...); err != nil {

@@ -17,6 +17,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 // onTerminal returns what write sends to a pseudo-terminal.
@@ -24,7 +25,7 @@ func onTerminal(t *testing.T, write func(terminal io.Writer)) string {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		t.Skipf("no pseudo-terminal: %v", err)
+		need.Unavailable(t, "no pseudo-terminal: %v", err)
 	}
 	defer master.Close()
 	number, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // Goal: when all places are taken the oldest connection of whoever has the most goes, and nobody waits.
@@ -69,9 +71,7 @@ func TestCrowd_Users(t *testing.T) {
 		hold(address)
 		return
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root, to be somebody else")
-	}
+	need.Root(t, "to be another user")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"trinas/test/need"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -29,7 +31,7 @@ func TestProtectFromOOM(t *testing.T) {
 		return
 	}
 	if !hasCapability(t, unix.CAP_SYS_RESOURCE) {
-		t.Skip("a lower OOM score needs CAP_SYS_RESOURCE")
+		need.Unavailable(t, "a lower OOM score needs CAP_SYS_RESOURCE")
 	}
 	for before, want := range map[string]string{"0": "-900", "-500": "-500", "300": "300"} {
 		cmd := exec.Command(os.Args[0], "-test.run", "^TestProtectFromOOM$", "-test.v")

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // Goal: every thread gets its slack, including sysmon. Method: ask the kernel.
@@ -18,7 +20,7 @@ func TestCoarsenTimers(t *testing.T) {
 		t.Fatalf("%d threads: %v", len(threads), err)
 	}
 	if err := coarsenTimers(); errors.Is(err, fs.ErrPermission) {
-		t.Skip("needs CAP_SYS_NICE")
+		need.Unavailable(t, "needs CAP_SYS_NICE")
 	} else if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/replica"
+	"trinas/test/need"
 )
 
 var agent = User{61001, 61002}
@@ -27,9 +28,7 @@ type machine struct {
 
 func newMachine(t testing.TB, names ...string) machine {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root can change owners")
-	}
+	need.Root(t, "to change owners")
 	m := machine{Policy{User: agent, Config: config.Default(), Entries: replica.DataEntries(), root: t.TempDir()}, t}
 	m.add(append(names, "run/", "var/lib/", "etc/shadow")...)
 	return m
@@ -198,7 +197,7 @@ func TestMakeWritable(t *testing.T) {
 	proceed, _ := sandbox.StdinPipe()
 	ready, _ := sandbox.StdoutPipe()
 	if err := sandbox.Start(); err != nil {
-		t.Skipf("no mount namespace: %v", err)
+		need.Unavailable(t, "no mount namespace: %v", err)
 	}
 	_, err := ready.Read(make([]byte, 1))
 	m.must(err)

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"trinas/test/need"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -102,7 +104,7 @@ func TestTarget_Stdout(t *testing.T) {
 func TestTerminal(t *testing.T) {
 	terminal, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		t.Skip(err)
+		need.Unavailable(t, "no pseudo-terminal: %v", err)
 	}
 	defer terminal.Close()
 	for _, name := range []string{"-", "/dev/ptmx"} {
@@ -133,7 +135,7 @@ func TestBlockDevice(t *testing.T) {
 	must(t, os.WriteFile(backing, old, 0o600))
 	out, err := exec.Command("losetup", "--find", "--show", backing).Output()
 	if err != nil {
-		t.Skipf("no loop device: %v", err)
+		need.Unavailable(t, "no loop device: %v", err)
 	}
 	device := strings.TrimSpace(string(out))
 	t.Cleanup(func() { must(t, exec.Command("losetup", "--detach", device).Run()) })

@@ -15,7 +15,7 @@ func FuzzShellScript(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, name string) {
 		if strings.Contains(name, "\x00") {
-			t.Skip("no argument has one")
+			return // no argument has one
 		}
 		script := shellScript([]string{"printf", "<%s>", name})
 		if strings.ContainsAny(script, "'\"\\\n") {

@@ -14,6 +14,7 @@ import (
 	"trinas/agent/internal/grant"
 	"trinas/replica"
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -120,9 +121,7 @@ func TestRun_RelativeLogLink(t *testing.T) {
 
 // Goal: root's files are no fault as long as the start gives them to the user.
 func TestRun_RootsFiles(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	need.Root(t, "to create root's files")
 	var top string
 	asUser(t, func(dir string) { top = dir })
 	c := newNode(t, filepath.Join(top, "data"))

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"trinas/test/need"
 )
 
 // pipe is a connection over the loopback, its server's end with keepalive, as Go's are.
@@ -46,7 +48,7 @@ func TestCrowd_Sockets(t *testing.T) {
 		t.Errorf("idle: %+v", k)
 	}
 	if err := deafen(client); errors.Is(err, syscall.EPERM) {
-		t.Skip("needs root, for a filter on a TCP socket")
+		need.Unavailable(t, "needs root, for a filter on a TCP socket")
 	} else if err != nil {
 		t.Fatal(err)
 	}

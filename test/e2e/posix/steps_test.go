@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"trinas/test/need"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -50,9 +52,7 @@ func TestStep(t *testing.T) {
 
 // Goal: "as" takes the rights of one thread, and this process keeps its own.
 func TestStep_As(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	need.Root(t, "to be another user")
 	dir, err := os.MkdirTemp("/tmp", "posix-")
 	if err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"trinas/replica/disk"
+	"trinas/test/need"
 )
 
 // mounted returns a mounted disk and the real file system's way to it.
@@ -13,13 +14,13 @@ func mounted(t *testing.T) (*Disk, disk.FS) {
 	t.Helper()
 	dir := t.TempDir()
 	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil || os.Geteuid() != 0 {
-		t.Skip("a mount needs root and /dev/fuse")
+		need.Unavailable(t, "a mount needs root and /dev/fuse")
 	} else {
 		f.Close()
 	}
 	d, err := Mount(dir, 1, 1<<30)
 	if err != nil {
-		t.Skip(err) // root of a container that may not mount
+		need.Unavailable(t, "this machine cannot mount a FUSE file system: %v", err) // root of a container that may not mount
 	}
 	t.Cleanup(func() {
 		if err := d.Close(); err != nil {

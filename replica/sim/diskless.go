@@ -17,7 +17,7 @@ import (
 const stuckAfter = 5 * time.Second
 
 // FailDisk makes every operation of a node's data disk fail or hang. It returns when the node has given the disk
-// up, and runs diskless. Later starts are diskless too, until AwaitDisk, RepairDisk or ReplaceDisk.
+// up, and runs diskless. Later starts are diskless too, until awaitDisk, RepairDisk or ReplaceDisk.
 func (c *Cluster) FailDisk(id uint64, hang bool) {
 	c.t.Helper()
 	m, dead := c.nodes[id-1], make(chan struct{})
@@ -98,8 +98,8 @@ func (m *machine) open() (*replica.Node, error) {
 	return replica.Open(m.opt)
 }
 
-// AwaitDisk returns when a diskless node has taken its data disk back, or false if ctx ends first.
-func (c *Cluster) AwaitDisk(ctx context.Context, id uint64) (isBack bool) {
+// awaitDisk returns when a diskless node has taken its data disk back, or false if ctx ends first.
+func (c *Cluster) awaitDisk(ctx context.Context, id uint64) (isBack bool) {
 	m, n := c.nodes[id-1], c.Node(id)
 	n.AwaitDataDisk(ctx, func() (replica.Membership, error) {
 		select {
@@ -127,9 +127,9 @@ func (c *Cluster) AwaitDisk(ctx context.Context, id uint64) (isBack bool) {
 	return true
 }
 
-// LookAfterDisk lets a node give up its data disk and take it back, until stop is called. Nothing else may stop or
+// lookAfterDisk lets a node give up its data disk and take it back, until stop is called. Nothing else may stop or
 // start the node meanwhile. stop returns once the node has its disk, and says how often it has given that up.
-func (c *Cluster) LookAfterDisk(id uint64) (stop func() (failures int)) {
+func (c *Cluster) lookAfterDisk(id uint64) (stop func() (failures int)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	failures := 0
@@ -139,7 +139,7 @@ func (c *Cluster) LookAfterDisk(id uint64) (stop func() (failures int)) {
 			c.abandon(id)
 			c.runDiskless(id, cause)
 			waiting, giveUp := context.WithTimeout(context.Background(), 2*time.Hour)
-			isBack := c.AwaitDisk(waiting, id)
+			isBack := c.awaitDisk(waiting, id)
 			if giveUp(); !isBack {
 				c.t.Errorf("node %d has not taken its disk back", id)
 				return
@@ -177,8 +177,8 @@ func (c *Cluster) ReplaceDisk(id uint64) (old *disk.Mem, err error) {
 	return old, nil
 }
 
-// MountCopy copies a running node's data directory, and mounts that over it, or only over its log.
-func (c *Cluster) MountCopy(id uint64, onlyLog bool) (unmount func()) {
+// mountCopy copies a running node's data directory, and mounts that over it, or only over its log.
+func (c *Cluster) mountCopy(id uint64, onlyLog bool) (unmount func()) {
 	m := c.nodes[id-1]
 	cover := c.copyDisk(m.disk).FS()
 	if onlyLog {

@@ -58,12 +58,12 @@ func (m *mixed) lostAndFound() {
 	var stops []func() int
 	for _, id := range ids {
 		m.excuseDisk(id, length+mostDisklessWait)
-		stops = append(stops, m.c.LookAfterDisk(id))
+		stops = append(stops, m.c.lookAfterDisk(id))
 	}
 	if strings.HasPrefix(how, "stall") {
 		m.stall(length, ids...)
 	} else {
-		unmount := m.c.MountCopy(ids[0], how == "copy-of-log")
+		unmount := m.c.mountCopy(ids[0], how == "copy-of-log")
 		time.Sleep(length)
 		unmount()
 		m.watch.reached(dataDirCovered)

@@ -108,15 +108,15 @@ func (n *Network) SetRate(bytesPerSecond int) {
 	n.rate = bytesPerSecond
 }
 
-// SetPortSpeed is SetRate for a whole port, which also carries the node's calls.
-func (n *Network) SetPortSpeed(bytesPerSecond int) {
+// setPortSpeed is SetRate for a whole port, which also carries the node's calls.
+func (n *Network) setPortSpeed(bytesPerSecond int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.rate, n.rateForCalls = bytesPerSecond, true
 }
 
-// SentBytes returns the bytes of the entries and calls that a node has sent through a sound port.
-func (n *Network) SentBytes(node uint64) int {
+// bytesSentBy returns the bytes of the entries and calls that a node has sent through a sound port.
+func (n *Network) bytesSentBy(node uint64) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.sentBytes[node]

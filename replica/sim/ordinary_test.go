@@ -79,7 +79,7 @@ func (r *ordinaryRun) speed(during time.Duration) float64 {
 
 func (r *ordinaryRun) sentBytes() (byNode []float64) {
 	for _, node := range nodesUpTo(3) {
-		byNode = append(byNode, float64(r.Net.SentBytes(node)))
+		byNode = append(byNode, float64(r.Net.bytesSentBy(node)))
 	}
 	return byNode
 }
@@ -102,7 +102,7 @@ func TestHardware_Ports(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const port, length = gigabit / 10, 2 * time.Second
 				r := newOrdinaryRun(t, c.witness)
-				r.Net.SetPortSpeed(port)
+				r.Net.setPortSpeed(port)
 				defer r.startWriters(mib/4, 8, c.writers...)()
 				time.Sleep(time.Second)
 				before := r.sentBytes()

@@ -72,7 +72,7 @@ func TestReferences_OlderNode(t *testing.T) {
 		r.Net.SetOlder(3, true)
 		r.Restart(3)
 		r.waitUpToDate(r.vol)
-		r.Net.SetPortSpeed(gigabit / 10)
+		r.Net.setPortSpeed(gigabit / 10)
 		r.Net.Listen(listener{call: func(_, to uint64, request []byte) {
 			if to == 3 && request[0] == callKeep {
 				t.Error("a write is pushed to the older node")
@@ -96,7 +96,7 @@ func TestReferences_SlowThirdReplica(t *testing.T) {
 	const port = gigabit / 20
 	run := func(t *testing.T, thirdPort int) (share float64, lag time.Duration, references int64) {
 		r := newOrdinaryRun(t, false)
-		r.Net.SetPortSpeed(port)
+		r.Net.setPortSpeed(port)
 		r.Net.SetPort(3, Port{BytesPerSecond: thirdPort})
 		stop := r.startWriters(64<<10, 8, 2)
 		time.Sleep(2 * time.Second)
@@ -122,7 +122,7 @@ func TestReferences_ThirdFreezes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newOrdinaryRun(t, false)
-		r.Net.SetPortSpeed(gigabit / 10)
+		r.Net.setPortSpeed(gigabit / 10)
 		f := r.create(r.vol, "f")
 		defer r.startWriters(64<<10, 8, 1)()
 		pushed := r.countReferences(3, nil)

@@ -152,7 +152,7 @@ func TestSlowError_RebuildEnds(t *testing.T) {
 func TestSlowError_OnTheDataDisk(t *testing.T) {
 	t.Parallel()
 	withBadDisks(t, 3, func(t *testing.T, b *badDisks) {
-		m, stop := b.nodes[1], b.LookAfterDisk(2)
+		m, stop := b.nodes[1], b.lookAfterDisk(2)
 		spoilImage(t, m.disk, &m.trouble, badAt, desktopRecovery)
 		for end := time.Now().Add(time.Hour); len(m.disk.Unreadable()) > 0 && time.Now().Before(end); time.Sleep(2 * time.Minute) {
 			_ = b.Node(1).Verify(t.Context(), "v", replica.VerifyRequest{Repair: true}) // the last one may still run
@@ -302,7 +302,7 @@ func TestSlowDisk_LosesItsGuests(t *testing.T) {
 func TestSlowDisk_DataDisk(t *testing.T) {
 	t.Parallel()
 	withBadDisks(t, 3, func(t *testing.T, b *badDisks) {
-		stop := b.LookAfterDisk(1)
+		stop := b.lookAfterDisk(1)
 		b.nodes[0].trouble.set(func(t *trouble) {
 			t.observe = func(op, name string) {
 				if op == "read" && !strings.HasPrefix(name, "log/") {
@@ -355,7 +355,7 @@ func TestDataDisk_CopyMountedOver(t *testing.T) {
 		t.Run(fmt.Sprint("only the log: ", onlyLog), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newDisklessCase(t, 3, 3)
-				stop, unmount := c.LookAfterDisk(1), c.MountCopy(1, onlyLog)
+				stop, unmount := c.lookAfterDisk(1), c.mountCopy(1, onlyLog)
 				c.put(1, "second")
 				time.Sleep(5 * time.Minute)
 				c.mustReport(2, replica.Warning, "node-diskless", "a copy was mounted over")
@@ -376,7 +376,7 @@ func TestDataDisk_RetriesBackOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newDisklessCase(t, 4, 3)
-		defer c.LookAfterDisk(1)()
+		defer c.lookAfterDisk(1)()
 		isDiskless := func() bool { n := c.Node(1); return n == nil || n.Diskless() != "" }
 		for i, want := range []time.Duration{0, time.Minute, 2 * time.Minute, 0} {
 			if i == 3 {

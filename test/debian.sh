@@ -1,7 +1,6 @@
 #!/bin/sh
-# debian.sh DIR PACKAGES: creates DIR with a disk that holds Debian 12 (root.raw), and a disk with the
-# packages that it was installed from (packages.raw). PACKAGES are installed too, and are separated
-# by commas. It needs root and a Debian mirror.
+# debian.sh DIR PACKAGES: creates DIR with a disk that holds Debian 12 (root.raw). PACKAGES are
+# installed too, and are separated by commas. It needs root and a Debian mirror.
 set -eu
 
 PATH=$PATH:/usr/sbin:/sbin
@@ -11,11 +10,9 @@ work=$(mktemp -d "$(realpath "$dir").XXXXXX")
 trap 'rm -rf --one-file-system "$work"' EXIT
 trap 'exit 1' HUP INT TERM
 chmod 755 "$work"
-mkdir -p "$work/out" "$work/packages"
+mkdir -p "$work/out"
 
-mmdebstrap --quiet --variant=apt --include="$packages" --skip=essential/unlink \
-    --customize-hook="sync-out /var/cache/apt/archives $work/packages" bookworm "$work/tree"
+mmdebstrap --quiet --variant=apt --include="$packages" bookworm "$work/tree"
 # Without lazy initialisation, which would add the kernel's own writes to the workloads.
 mke2fs -q -t ext4 -E lazy_itable_init=0,lazy_journal_init=0 -d "$work/tree" "$work/out/root.raw" 4G
-mke2fs -q -t ext4 -d "$work/packages" "$work/out/packages.raw" 512M
 mv "$work/out" "$dir"

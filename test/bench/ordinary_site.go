@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/test/lab"
+	"trinas/test/lab/blockdev"
 )
 
 // siteDeviceBytes is the size of each node's device. Its data stays in the page cache.
@@ -22,7 +23,7 @@ const siteDeviceBytes = 3 << 30
 // site is one system on three nodes, each with its own port and its own device.
 type site struct {
 	lab     *lab.Lab
-	devices []*flushDevice
+	devices []*blockdev.Device
 	mounts  []string
 	guests  []*system // the system as each node with data sees it
 	created int       // images so far
@@ -43,7 +44,7 @@ func (s *site) open(ctx context.Context, set settings, kind siteKind, number int
 		return err
 	}
 	for _, n := range s.lab.Nodes {
-		d, err := newFlushDevice(ctx, filepath.Join(n.Dir, "device"), siteDeviceBytes)
+		d, err := blockdev.Open(ctx, filepath.Join(n.Dir, "device"), siteDeviceBytes)
 		if err != nil {
 			return err
 		}
@@ -57,7 +58,7 @@ func (s *site) open(ctx context.Context, set settings, kind siteKind, number int
 
 func (s *site) startTrinas(ctx context.Context, name string) error {
 	for i, n := range s.lab.Nodes {
-		device := s.devices[i].path
+		device := s.devices[i].Path
 		if out, err := exec.CommandContext(ctx, "mkfs.ext4", "-q", "-b", "4096", "-N", "65536", "-E", "nodiscard,lazy_itable_init=0", device).CombinedOutput(); err != nil {
 			return fmt.Errorf("mkfs.ext4 %s: %w: %s", device, err, out)
 		}
@@ -82,7 +83,7 @@ func (s *site) startCeph(ctx context.Context) error {
 	first := s.lab.Nodes[0]
 	args := []string{first.Addr, lab.Subnet}
 	for i, n := range s.lab.Nodes {
-		args = append(args, n.NS+":"+s.devices[i].path)
+		args = append(args, n.NS+":"+s.devices[i].Path)
 	}
 	ceph, err := startCephOn(ctx, first.Host, filepath.Join(s.lab.Dir, "ceph"), siteDeviceBytes, args...)
 	for _, n := range s.lab.Nodes {
@@ -106,7 +107,7 @@ func (s *site) close(keep bool) error {
 		errs = append(errs, unix.Unmount(dir, 0))
 	}
 	for _, d := range s.devices {
-		errs = append(errs, d.close())
+		errs = append(errs, d.Close())
 	}
 	if err := errors.Join(errs...); err != nil || keep {
 		return errors.Join(err, fmt.Errorf("logs are in %s", s.lab.Dir))
@@ -116,7 +117,7 @@ func (s *site) close(keep bool) error {
 
 func (s *site) setFlushTime(each time.Duration) {
 	for _, d := range s.devices {
-		d.flushTime.Store(int64(each))
+		d.SetModel(blockdev.Model{Flush: each})
 	}
 }
 
@@ -144,4 +145,4 @@ func (s *site) busiest(counter func(node int) (int64, error), do func() error) (
 
 func (s *site) sentBytes(node int) (int64, error) { return s.lab.Nodes[node].SentBytes() }
 
-func (s *site) flushes(node int) (int64, error) { return s.devices[node].flushes.Load(), nil }
+func (s *site) flushes(node int) (int64, error) { return s.devices[node].Flushes(), nil }

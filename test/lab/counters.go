@@ -87,6 +87,17 @@ func (m Metrics) Value(name string) (float64, error) {
 	return 0, fmt.Errorf("%s: %w", name, ErrNoMetric)
 }
 
+// Sum returns the sum of all series of a metric.
+func (m Metrics) Sum(name string) (sum float64, err error) {
+	_, err = m.Value(name)
+	for line := range strings.Lines(string(m)) {
+		if value, failure := Metrics(line).Value(name); failure == nil {
+			sum += value
+		}
+	}
+	return sum, err
+}
+
 // ReceivedBytes returns the kernel's count of the bytes that the node has received from the lab's
 // network, headers included. A restart of the agent does not reset it.
 func (n *Node) ReceivedBytes() (int64, error) { return n.portCounter(0) }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"time"
 
@@ -19,13 +20,11 @@ import (
 const (
 	// restoredOffset is added to a guest's number when it is restored.
 	restoredOffset = 9000
-	// leftoverBytes is what a data directory may hold without guests, apart from its log. Half is its ballast.
+	// leftoverBytes is what each disk may hold without guests, apart from the log. Half is its ballast.
 	leftoverBytes = 8 << 20
 	// healthLimit allows for warnings that outlast their cause.
 	healthLimit = 20 * time.Minute
 )
-
-func (s *soak) guestIDs() []int { return []int{s.guests[0].id, s.guests[1].id, bulkGuest} }
 
 // checkEverything restores the guests at both sites while they are working, cuts their power, and checks
 // all three sets of disks.
@@ -41,16 +40,18 @@ func (s *soak) checkEverything(ctx context.Context) error {
 	if err := s.awaitVerification(ctx); err != nil {
 		return err
 	}
-	if err := s.checkNothingKept(ctx); err != nil {
-		return err
+	for _, v := range s.verifiers {
+		if err := s.checkNothingKept(ctx, v.volume); err != nil {
+			return err
+		}
+		s.say("%d verifications of %s have repaired %d ranges, and have found no other difference", v.count, v.volume, v.repaired)
 	}
-	s.say("%d verifications have repaired %d ranges, and have found no other difference", s.verifier.count, s.verifier.repaired)
-	s.verifier = nil
+	s.verifiers = nil
 	if err := s.takeLongestWait(&s.calmWait); err != nil {
 		return err
 	}
 	for _, g := range s.guests {
-		if err := errors.Join(s.powerOff(g), deactivate(ctx, g, g.node)); err != nil {
+		if err := errors.Join(s.powerOff(g), s.deactivate(ctx, g, g.node)); err != nil {
 			return err
 		}
 	}
@@ -84,11 +85,14 @@ func (s *soak) restoreAll(ctx context.Context, after time.Time) error {
 	if err := errors.Join(s.awaitPoints(ctx, after), s.awaitCopies(ctx, after)); err != nil {
 		return err
 	}
-	for _, id := range s.guestIDs() {
+	for _, id := range guestIDs {
 		if err := s.commands(ctx, s.far, []string{"restore", fmt.Sprint("office/", id), "--as", fmt.Sprint(id + restoredOffset), s.far.ConfigFlag()}); err != nil {
 			return err
 		}
 		if err := s.commands(ctx, n, []string{"restore", fmt.Sprint(id), "--as", fmt.Sprint(id + restoredOffset), n.ConfigFlag()}); err != nil {
+			return err
+		}
+		if err := s.configureGuest(id + restoredOffset); err != nil {
 			return err
 		}
 	}
@@ -99,8 +103,8 @@ func (s *soak) awaitPoints(ctx context.Context, after time.Time) error {
 	client := control.NewClient(s.lab.Nodes[spared].Socket())
 	defer client.Close()
 	return s.await(ctx, "new restore points", stepLimit, func(ctx context.Context) error {
-		for _, id := range s.guestIDs() {
-			p, err := client.Protection(ctx, volume, fmt.Sprint(id), false)
+		for _, id := range guestIDs {
+			p, err := client.Protection(ctx, fastVolume, fmt.Sprint(id), false)
 			if err != nil {
 				return err
 			}
@@ -118,7 +122,7 @@ func (s *soak) awaitCopies(ctx context.Context, after time.Time) error {
 		if err != nil {
 			return err
 		}
-		if len(m.Guests) != len(s.guestIDs()) || slices.ContainsFunc(m.Guests, func(g control.MirroredGuest) bool { return !g.AsOf.After(after) }) {
+		if len(m.Guests) != len(guestIDs) || slices.ContainsFunc(m.Guests, func(g control.MirroredGuest) bool { return !g.AsOf.After(after) }) {
 			return fmt.Errorf("the mirror has %+v", m.Guests)
 		}
 		return nil
@@ -135,20 +139,11 @@ func (s *soak) checkDisks(ctx context.Context, name string, n *lab.Node, offset 
 		}
 		checkers = append(checkers, g)
 	}
-	if err := s.checkData(ctx, n, diskPath(bulkGuest+offset, 0), s.bulk); err != nil {
+	if err := s.checkData(ctx, n, s.images(n, bulkGuest+offset)[bulkDisk], s.bulk); err != nil {
 		return err
 	}
 	for i, g := range checkers {
-		err := s.await(ctx, "the checks of "+g.String(), guestLimit, func(context.Context) error {
-			if !g.checked {
-				return fmt.Errorf("see guest-%d.log", g.id)
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(s.powerOff(g), deactivate(ctx, g, n)); err != nil {
+		if err := s.finish(ctx, g, "the checks"); err != nil {
 			return err
 		}
 		s.say("%s: %s passes its checks, with %s (required: %s)", name, g, g.ledger, expected[i])
@@ -157,53 +152,63 @@ func (s *soak) checkDisks(ctx context.Context, name string, n *lab.Node, offset 
 	return nil
 }
 
-// awaitHealth waits until trinas health is OK on every node. The far site is a single node, so it may
-// warn of that.
+// awaitHealth waits until trinas health has no problem but those that the run explains: the far site is a single
+// node, and the office remembers its bad sectors.
 func (s *soak) awaitHealth(ctx context.Context) error {
-	for _, n := range s.office.Nodes {
-		if err := s.awaitCommand(ctx, n, healthLimit, "health"); err != nil {
+	for _, n := range s.lab.Nodes {
+		expected := "no-redundancy"
+		if n != s.far {
+			expected = "disk-errors"
+		}
+		err := s.await(ctx, "the health of "+n.Name, healthLimit, func(ctx context.Context) error {
+			var health replica.ClusterHealth
+			out, failure := n.CLI(ctx, "health", "--json")
+			if err := json.Unmarshal(out, &health); err != nil {
+				return errors.Join(failure, err)
+			}
+			if slices.ContainsFunc(health.Problems, func(p replica.Problem) bool { return p.Check != expected }) {
+				return fmt.Errorf("it has the problems %+v", health.Problems)
+			}
+			return nil
+		})
+		if err != nil {
 			return err
 		}
 	}
-	err := s.await(ctx, "the far site's health", healthLimit, func(ctx context.Context) error {
-		var health replica.ClusterHealth
-		out, failure := s.far.CLI(ctx, "health", "--json")
-		if err := json.Unmarshal(out, &health); err != nil {
-			return errors.Join(failure, err)
-		}
-		if slices.ContainsFunc(health.Problems, func(p replica.Problem) bool { return p.Check != "no-redundancy" }) {
-			return fmt.Errorf("it has the problems %+v", health.Problems)
-		}
-		return nil
-	})
-	if err == nil {
-		s.say("trinas health is OK")
-	}
-	return err
+	s.say("trinas health has no unexpected problem")
+	return nil
 }
 
 // destroyEverything removes all guests, points, copies and trash, and waits for their space.
 func (s *soak) destroyEverything(ctx context.Context) error {
-	var originals, restored [][]string
-	for _, id := range s.guestIDs() {
-		originals = append(originals, []string{"image", "rm", volume, diskPath(id, 0), "--yes"})
-		restored = append(restored, []string{"image", "rm", volume, diskPath(id+restoredOffset, 0), "--yes"})
-	}
-	emptyTrash := [][]string{{"trash", "empty", volume, "--yes"}}
-	if err := s.commands(ctx, s.far, slices.Concat([][]string{{"mirror", "remove", "office", "--yes"}}, restored, emptyTrash)...); err != nil {
+	n := s.lab.Nodes[spared]
+	if err := errors.Join(s.commands(ctx, s.far, []string{"mirror", "remove", "office", "--yes"}),
+		s.commands(ctx, n, []string{"mirror", "revoke", "far", "--yes"})); err != nil {
 		return err
 	}
-	if err := s.commands(ctx, s.lab.Nodes[spared], slices.Concat([][]string{{"mirror", "revoke", "far", "--yes"}}, originals, restored, emptyTrash)...); err != nil {
+	for _, id := range guestIDs {
+		if err := errors.Join(s.destroyGuest(ctx, id+restoredOffset, s.far), s.destroyGuest(ctx, id, s.office.Nodes...),
+			s.destroyGuest(ctx, id+restoredOffset, s.office.Nodes...)); err != nil {
+			return err
+		}
+	}
+	empty := func(volume string) []string { return []string{"trash", "empty", volume, "--yes"} }
+	if err := errors.Join(s.commands(ctx, s.far, empty(fastVolume)), s.commands(ctx, n, empty(fastVolume), empty(slowVolume))); err != nil {
 		return err
 	}
 	for _, n := range s.lab.Nodes {
 		var left diskUse
 		err := s.await(ctx, "the space of "+n.Name, s.bulkLimit(), func(ctx context.Context) error {
-			v, err := n.Volume(ctx, volume)
-			if left = measureDisk(n.DataDir()); v.UsedBytes > leftoverBytes || left.unexplainedBytes(0) > leftoverBytes {
-				return fmt.Errorf("the volume uses %d bytes, and the data directory has %+v", v.UsedBytes, left)
+			st, err := n.Status(ctx)
+			if err != nil {
+				return err
 			}
-			return err
+			left = measureDisks(n)
+			if slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.UsedBytes > leftoverBytes }) ||
+				left.unexplainedBytes(0) > float64(len(s.disks[n])*leftoverBytes) {
+				return fmt.Errorf("its disks have %+v, and its volumes are %+v", left, st.Volumes)
+			}
+			return nil
 		})
 		if err != nil {
 			return err
@@ -212,4 +217,15 @@ func (s *soak) destroyEverything(ctx context.Context) error {
 			n.Name, left.files, text.Bytes(uint64(left.logBytes)), text.Bytes(uint64(left.bytes-left.logBytes)))
 	}
 	return s.awaitHealth(ctx)
+}
+
+// destroyGuest removes a guest's disks, and its configuration from all nodes of its site.
+func (s *soak) destroyGuest(ctx context.Context, id int, site ...*lab.Node) (err error) {
+	for _, m := range s.images(site[0], id) {
+		err = errors.Join(err, s.commands(ctx, site[0], []string{"image", "rm", m.volume, m.path, "--yes"}))
+	}
+	for _, n := range site {
+		err = errors.Join(err, os.Remove(n.GuestFile(fmt.Sprint(id))))
+	}
+	return err
 }

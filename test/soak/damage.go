@@ -9,10 +9,12 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"trinas/test/lab"
+	"trinas/test/lab/blockdev"
 )
 
 const (
@@ -22,13 +24,13 @@ const (
 	busyBytes = 512 << 20
 )
 
-// damageSectors overwrites sectors of one replica without its agent's knowledge: a few in the bulk
+// damageSectors overwrites sectors of a node's replicas without its agent's knowledge: a few in the bulk
 // data, and one in every object. After a verification, those in the bulk data must have their bytes
 // back. The others may be overwritten, trimmed or merged first, so only the guests and later
 // verifications can judge them.
 func (s *soak) damageSectors(ctx context.Context, n *lab.Node, seed uint64) error {
 	random := rand.New(rand.NewPCG(seed, 0))
-	defer s.verifier.expectDamage(n.Name)()
+	defer s.expectDamage(n.Name)()
 	holders := map[int64]string{} // by offset in the bulk data
 	for range bulkSectors {
 		offset := random.Int64N(s.bulk.SizeBytes/sectorBytes) * sectorBytes
@@ -62,10 +64,56 @@ func (s *soak) damageSectors(ctx context.Context, n *lab.Node, seed uint64) erro
 	})
 }
 
-// objects returns the files that hold the data of a node's replica.
+// spoilSector makes a sector of the bulk data on a node's hard disk unreadable. Each read of it then blocks that disk
+// for seconds. A verification must write it again.
+func (s *soak) spoilSector(ctx context.Context, n *lab.Node, seed uint64) error {
+	defer s.expectDamage(n.Name)()
+	offset := rand.New(rand.NewPCG(seed, 0)).Int64N(s.bulk.SizeBytes/blockdev.SectorBytes) * blockdev.SectorBytes
+	path, err := s.findBulk(n, offset)
+	if err != nil {
+		return err
+	}
+	onDisk, err := evict(path, offset)
+	if err != nil {
+		return fmt.Errorf("find byte %d of %s on its disk: %w", offset, path, err)
+	}
+	disk := s.disks[n][1]
+	disk.MakeUnreadable(onDisk)
+	if err := s.awaitVerification(ctx); err != nil {
+		return err
+	}
+	return s.await(ctx, "the rewritten sector", stepLimit, func(context.Context) error {
+		if disk.Unreadable() > 0 {
+			return fmt.Errorf("byte %d of %s is still unreadable", offset, path)
+		}
+		_, err := s.findBulk(n, offset)
+		return err
+	})
+}
+
+// evict removes a file from the page cache, and returns where on the disk its block at an offset is.
+func evict(path string, offset int64) (onDisk int64, err error) {
+	const fibmap = 1 // linux/fs.h
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	if err := errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)); err != nil {
+		return 0, err
+	}
+	block := int32(offset / blockdev.SectorBytes)
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), fibmap, uintptr(unsafe.Pointer(&block))); errno != 0 {
+		return 0, errno
+	}
+	return int64(block) * blockdev.SectorBytes, nil
+}
+
+// objects returns the files that hold the data of a node's replicas.
 func objects(n *lab.Node) []string {
-	paths, _ := filepath.Glob(filepath.Join(n.DataDir(), "volumes", "*", "objects", "*", "*")) // the pattern is valid
-	return paths
+	fast, _ := filepath.Glob(filepath.Join(n.DataDir(), "volumes/*/objects/*/*")) // the patterns are valid
+	slow, _ := filepath.Glob(filepath.Join(poolDir(n), "*/volumes/*/objects/*/*"))
+	return append(slow, fast...)
 }
 
 // findBulk returns the object that has a sector of the bulk data. Objects keep an image's offsets.

@@ -1,25 +1,26 @@
 #!/bin/sh
-# database.sh DISK MOUNTPOINT DIR: creates the database guest's cluster in DIR/postgres, with the
-# programs on the system disk DISK. That would take minutes in an emulated guest. build.sh runs this
-# script in namespaces of its own.
+# database.sh DISK MOUNTPOINT TABLES WAL: creates the database guest's cluster in TABLES/postgres, with
+# its WAL in WAL/wal. It uses the programs on the system disk DISK. That would take minutes in an
+# emulated guest. build.sh runs this script in namespaces of its own.
 set -eu
 
 root=$2
 mount -o loop,ro "$1" "$root"
 mount -t tmpfs tmpfs "$root/tmp"
 mount -t tmpfs tmpfs "$root/dev/shm"
-mount --bind "$3" "$root/mnt"
-chroot "$root" install -d -m 700 -o postgres -g postgres /mnt/postgres
+mount --bind "$3" "$root/srv"
+mount --bind "$4" "$root/mnt"
+chroot "$root" install -d -m 700 -o postgres -g postgres /srv/postgres /mnt/wal
 
 postgres() {
     chroot --userspec=postgres:postgres "$root" env -i PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin \
-        PGDATA=/mnt/postgres PGHOST=/tmp PGCTLTIMEOUT=600 "$@" >/dev/null
+        PGDATA=/srv/postgres PGHOST=/tmp PGCTLTIMEOUT=600 "$@" >/dev/null
 }
 
-postgres initdb --data-checksums --no-locale --no-sync --auth=trust
+postgres initdb --waldir=/mnt/wal --data-checksums --no-locale --no-sync --auth=trust
 # The buffers are smaller than the tables, and the checkpoints frequent, so that pages are written
 # and read again all the time.
-cat >>"$root/mnt/postgres/postgresql.conf" <<END
+cat >>"$root/srv/postgres/postgresql.conf" <<END
 listen_addresses = ''
 unix_socket_directories = '/tmp'
 max_connections = 10

@@ -4,17 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"math/rand/v2"
 	"time"
 
 	"trinas/replica"
 	"trinas/test/lab"
-	"trinas/test/soak/inside"
 )
-
-// haDelay passes before the guests of a dead node start elsewhere. An activation fences only the nodes
-// that have been silent for 10 s, and Proxmox HA waits far longer than that.
-const haDelay = 15 * time.Second
 
 // injected is a fault that the cluster has recovered from.
 type injected struct {
@@ -23,30 +18,44 @@ type injected struct {
 	wait     time.Duration // the guests' longest
 }
 
-// injectFaults follows the plan until the time is up and its first round is complete. A fault begins
-// only when the cluster has recovered from the previous one.
+// injectFaults shuts the office down, follows the plan until the time is up and its first round is complete,
+// and then cuts the office's power.
 func (s *soak) injectFaults(ctx context.Context) error {
+	p, began := newPlan(s.seed, s.dataNodes()), s.elapsed()
+	first, last := p.choose(shutDownAll), p.choose(crashAll)
+	if err := s.runFault(ctx, first); err != nil {
+		return err
+	}
 	s.faultsFrom = s.elapsed()
-	for f := range plan(s.seed) {
-		if len(s.faults) >= len(faultKinds) && s.elapsed()-s.faultsFrom >= s.duration {
+	for f := range p.rounds() {
+		if len(s.faults) > len(roundKinds) && s.elapsed()-began >= s.duration {
 			break
 		}
-		if err := s.beforeFault(ctx, f); err != nil {
-			return fmt.Errorf("before fault %d: %w", len(s.faults)+1, err)
-		}
-		done := injected{kind: f.kind, from: s.elapsed()}
-		s.say("fault %d: %s", len(s.faults)+1, s.describe(f))
-		if err := s.survive(ctx, f); err != nil {
-			return fmt.Errorf("fault %d (%s): %w", len(s.faults)+1, f.kind, err)
-		}
-		if err := s.takeLongestWait(&done.wait); err != nil {
+		if err := s.runFault(ctx, f); err != nil {
 			return err
 		}
-		done.to = s.elapsed()
-		s.faults = append(s.faults, done)
-		s.say("    recovered; the longest I/O wait was %.1f s", done.wait.Seconds())
 	}
 	s.faultsTo = s.elapsed()
+	return s.runFault(ctx, last)
+}
+
+// runFault prepares a fault, injects it, and records it once the cluster has recovered.
+func (s *soak) runFault(ctx context.Context, f fault) error {
+	number := len(s.faults) + 1
+	if err := s.beforeFault(ctx, f); err != nil {
+		return fmt.Errorf("before fault %d: %w", number, err)
+	}
+	done := injected{kind: f.kind, from: s.elapsed()}
+	s.say("fault %d: %s", number, s.describe(f))
+	if err := s.survive(ctx, f); err != nil {
+		return fmt.Errorf("fault %d (%s): %w", number, f.kind, err)
+	}
+	if err := s.takeLongestWait(&done.wait); err != nil {
+		return err
+	}
+	done.to = s.elapsed()
+	s.faults = append(s.faults, done)
+	s.say("    recovered; the longest I/O wait was %.1f s", done.wait.Seconds())
 	return nil
 }
 
@@ -70,8 +79,10 @@ func (s *soak) beforeFault(ctx context.Context, f fault) error {
 			return err
 		}
 	}
-	if err := s.office.SetPrimary(ctx, volume, s.lab.Nodes[f.primary]); err != nil {
-		return err
+	for i, v := range volumes {
+		if err := s.office.SetPrimary(ctx, v.name, s.lab.Nodes[f.primaries[i]]); err != nil {
+			return err
+		}
 	}
 	if err := s.sleep(ctx, f.pause); err != nil {
 		return err
@@ -93,13 +104,17 @@ func (s *soak) describe(f fault) string {
 	switch f.kind {
 	case cutOneWay:
 		detail = fmt.Sprintf("from %s to %s for %s", victim, other, f.outage)
-	case damageSectors:
+	case damageSectors, badSector:
 		detail = victim
+	case movePools:
+		detail = volumes[f.volume].name
+	case shutDownAll, crashAll:
+		detail = fmt.Sprintf("%s into a move of %s; %s starts first", f.outage, volumes[f.volume].name, victim)
 	case migrateGuest:
 		detail = fmt.Sprintf("%s to %s", s.guests[f.guest].role, s.destination(f).Name)
 	}
-	return fmt.Sprintf("%s: %s (primary on %s, database on %s, files on %s)",
-		f.kind, detail, s.lab.Nodes[f.primary].Name, s.guests[0].node.Name, s.guests[1].node.Name)
+	return fmt.Sprintf("%s: %s (primaries on %s and %s, database on %s, files on %s)",
+		f.kind, detail, s.lab.Nodes[f.primaries[0]].Name, s.lab.Nodes[f.primaries[1]].Name, s.guests[0].node.Name, s.guests[1].node.Name)
 }
 
 // inject causes a fault, and ends it as an admin would.
@@ -109,7 +124,7 @@ func (s *soak) inject(ctx context.Context, f fault) error {
 	case killAgent:
 		return errors.Join(s.crash(ctx, victim), s.sleep(ctx, f.outage), s.restart(ctx, victim))
 	case killNode:
-		return s.killNode(ctx, victim, other, f.outage)
+		return s.killNode(ctx, f)
 	case cutCable:
 		return errors.Join(s.lab.Cut(ctx, victim), s.sleep(ctx, f.outage), s.lab.Heal(ctx, victim))
 	case cutOneWay:
@@ -117,68 +132,60 @@ func (s *soak) inject(ctx context.Context, f fault) error {
 	case damageSectors:
 		return s.damageSectors(ctx, victim, f.seed)
 	case replaceDisk:
-		return s.replaceDisk(ctx, victim, f.outage)
+		return s.replaceDisk(ctx, victim, f)
+	case badSector:
+		return s.spoilSector(ctx, victim, f.seed)
+	case movePools:
+		return s.moveBetweenPools(ctx, volumes[f.volume])
+	case shutDownAll, crashAll:
+		return s.loseSite(ctx, f)
 	default:
 		return s.migrate(ctx, s.guests[f.guest], s.destination(f))
 	}
 }
 
 func (s *soak) crash(ctx context.Context, n *lab.Node) error {
-	s.killed = n
+	s.down[n] = true
 	return n.Crash(ctx)
 }
 
 func (s *soak) restart(ctx context.Context, n *lab.Node) error {
-	s.killed = nil
+	delete(s.down, n)
 	return n.Start(ctx)
 }
 
-// killNode ends a node and its guests at once, and starts the guests on another node, as HA would.
-func (s *soak) killNode(ctx context.Context, victim, other *lab.Node, outage time.Duration) error {
-	err := errors.Join(s.lab.Cut(ctx, victim), s.crash(ctx, victim))
-	var lost []*guest
-	for _, g := range s.guests {
-		if g.node == victim {
-			lost, err = append(lost, g), errors.Join(err, s.powerOff(g))
-		}
-	}
-	if err = errors.Join(err, s.sleep(ctx, haDelay)); err != nil {
-		return err
-	}
-	for _, g := range lost {
-		if err := s.boot(ctx, g, other, inside.Work, g.ledger); err != nil {
-			return err
-		}
-	}
-	return errors.Join(s.sleep(ctx, outage), s.lab.Heal(ctx, victim), s.restart(ctx, victim))
-}
-
-// replaceDisk empties a node's data directory. The node runs diskless for a while, and is then rebuilt.
-func (s *soak) replaceDisk(ctx context.Context, n *lab.Node, outage time.Duration) error {
+// replaceDisk gives a node an empty data disk. The node runs diskless for a while, and is then rebuilt.
+func (s *soak) replaceDisk(ctx context.Context, n *lab.Node, f fault) error {
 	if err := s.crash(ctx, n); err != nil {
 		return err
 	}
 	s.recorder.newDisk(n)
-	if err := errors.Join(os.RemoveAll(n.DataDir()), os.Mkdir(n.DataDir(), 0o700), s.restart(ctx, n), s.sleep(ctx, outage)); err != nil {
+	d := s.disks[n][0]
+	if err := errors.Join(d.cyclePower(ctx, rand.New(rand.NewPCG(f.seed, 0))), d.format(ctx)); err != nil {
+		return err
+	}
+	if err := errors.Join(s.restart(ctx, n), s.sleep(ctx, f.outage)); err != nil {
 		return err
 	}
 	return s.awaitCommand(ctx, n, stepLimit, "node", "rebuild")
+}
+
+// moveBetweenPools moves a volume to the other pool, or follows such a move, and then moves it back.
+func (s *soak) moveBetweenPools(ctx context.Context, v pooledVolume) error {
+	n := s.lab.Nodes[spared]
+	if err := s.awaitCommand(ctx, n, 2*s.bulkLimit(), v.moveAway()...); err != nil {
+		return err
+	}
+	return s.awaitCommand(ctx, n, 2*s.bulkLimit(), v.moveBack()...)
 }
 
 // awaitRedundancy waits until every node of the office sees all replicas as current, and could stop.
 func (s *soak) awaitRedundancy(ctx context.Context) error {
 	return s.await(ctx, "full redundancy", s.bulkLimit(), func(ctx context.Context) error {
 		for _, n := range s.office.Nodes {
-			v, err := n.Volume(ctx, volume)
-			if err != nil {
-				return err
-			}
-			if len(v.Replicas) != officeNodes {
-				return fmt.Errorf("%s sees %d replicas", n.Name, len(v.Replicas))
-			}
-			for _, r := range v.Replicas {
-				if r.State != replica.UpToDate || r.Damaged > 0 {
-					return fmt.Errorf("%s sees the replica on %s as %s, with %d damaged ranges", n.Name, r.Node, r.State, r.Damaged)
+			for _, v := range volumes {
+				if err := checkReplicas(ctx, n, v.name); err != nil {
+					return err
 				}
 			}
 			if _, err := n.CLI(ctx, "node", "ok-to-stop"); err != nil {
@@ -187,4 +194,21 @@ func (s *soak) awaitRedundancy(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// checkReplicas fails unless a node sees all replicas of a volume as current and undamaged.
+func checkReplicas(ctx context.Context, n *lab.Node, volume string) error {
+	v, err := n.Volume(ctx, volume)
+	if err != nil {
+		return err
+	}
+	if len(v.Replicas) != officeNodes {
+		return fmt.Errorf("%s sees %d replicas of %s", n.Name, len(v.Replicas), volume)
+	}
+	for _, r := range v.Replicas {
+		if r.State != replica.UpToDate || r.Damaged > 0 {
+			return fmt.Errorf("%s sees the replica of %s on %s as %s, with %d damaged ranges", n.Name, volume, r.Node, r.State, r.Damaged)
+		}
+	}
+	return nil
 }

@@ -16,7 +16,7 @@ import (
 
 const guestMemoryMiB = 256
 
-// guest is a Linux guest whose data disk is in the volume.
+// guest is a Linux guest whose disks are in the volumes.
 type guest struct {
 	id   int
 	role string
@@ -30,9 +30,7 @@ type guest struct {
 
 func (g *guest) String() string { return fmt.Sprintf("guest %d (%s)", g.id, g.role) }
 
-func diskPath(guest, disk int) string {
-	return fmt.Sprintf("images/%d/vm-%[1]d-disk-%d.raw", guest, disk)
-}
+func (g *guest) disks() []guestDisk { return guestDisks[g.id%restoredOffset] }
 
 // follow reads what is new on a guest's console, and returns the guest's first failure.
 func (s *soak) follow(g *guest) error {
@@ -61,24 +59,28 @@ func (s *soak) logConsole(g *guest, output []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// startQEMU activates a guest's disk on a node, and starts QEMU there with the plugin's options for NBD.
+// startQEMU activates a guest's disks on a node, and starts QEMU there with the plugin's options for NBD.
 func (s *soak) startQEMU(ctx context.Context, g *guest, n *lab.Node, mode, incoming string) (*vm.Machine, error) {
-	if _, err := n.CLI(ctx, "image", "activate", volume, diskPath(g.id, 0)); err != nil {
-		return nil, err
+	args := []string{"-cpu", "Nehalem,+rdrand"} // AVX is slow in emulation
+	for i, m := range s.images(n, g.id) {
+		if _, err := n.CLI(ctx, "image", "activate", m.volume, m.path); err != nil {
+			return nil, err
+		}
+		serial := g.disks()[i].serial
+		args = append(args,
+			"-blockdev", "driver=raw,node-name="+serial+",discard=unmap,detect-zeroes=unmap,file.driver=nbd,file.reconnect-delay=4294967295,"+
+				"file.server.type=unix,file.server.path="+n.DiskSocket()+",file.export="+m.volume+"/"+m.path,
+			// An I/O error must reach the guest, where it fails the run.
+			"-device", "virtio-blk-device,drive="+serial+",werror=report,rerror=report,id="+deviceID(serial)+",serial="+serial)
+	}
+	if g.disks()[0].serial != inside.SystemDisk {
+		args = append(args, "-drive", "if=none,id=system,format=raw,readonly=on,file="+filepath.Join(s.guestFiles, "root.raw"),
+			"-device", "virtio-blk-device,drive=system,serial="+inside.SystemDisk)
 	}
 	s.machines++
 	return s.image.Start(ctx, n.Host, vm.Options{
 		Name: fmt.Sprint("qemu", s.machines), Dir: s.lab.Dir, MemoryMiB: guestMemoryMiB, Incoming: incoming,
-		Args: "role=" + g.role + " mode=" + mode,
-		QEMU: []string{
-			"-cpu", "Nehalem,+rdrand", // AVX is slow in emulation
-			"-drive", "if=none,id=system,format=raw,readonly=on,file=" + filepath.Join(s.disks, "root.raw"),
-			"-device", "virtio-blk-device,drive=system,serial=" + inside.SystemDisk,
-			"-blockdev", "driver=raw,node-name=data,discard=unmap,detect-zeroes=unmap,file.driver=nbd,file.reconnect-delay=4294967295," +
-				"file.server.type=unix,file.server.path=" + n.DiskSocket() + ",file.export=" + volume + "/" + diskPath(g.id, 0),
-			// An I/O error must reach the guest, where it fails the run.
-			"-device", "virtio-blk-device,drive=data,werror=report,rerror=report,id=" + dataDevice + ",serial=" + inside.DataDisk,
-		},
+		Args: "role=" + g.role + " mode=" + mode, QEMU: args,
 	})
 }
 
@@ -90,7 +92,7 @@ func (s *soak) boot(ctx context.Context, g *guest, n *lab.Node, mode string, exp
 	}
 	g.node, g.machine, g.read, g.transcript = n, m, 0, newTranscript(expected)
 	s.running = append(s.running, g)
-	g.waits, err = startWaitMeter(m)
+	g.waits, err = startWaitMeter(m, g.disks())
 	return err
 }
 
@@ -104,19 +106,35 @@ func (s *soak) powerOff(g *guest) error {
 	return err
 }
 
-func deactivate(ctx context.Context, g *guest, n *lab.Node) error {
-	_, err := n.CLI(ctx, "image", "deactivate", volume, diskPath(g.id, 0))
+// finish waits until a guest has done its last task, and then turns it off and deactivates its disks.
+func (s *soak) finish(ctx context.Context, g *guest, task string) error {
+	err := s.await(ctx, task+" of "+g.String(), guestLimit, func(context.Context) error {
+		if !g.done {
+			return fmt.Errorf("see guest-%d.log", g.id)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return errors.Join(s.powerOff(g), s.deactivate(ctx, g, g.node))
+}
+
+func (s *soak) deactivate(ctx context.Context, g *guest, n *lab.Node) (err error) {
+	for _, m := range s.images(n, g.id) {
+		err = errors.Join(err, s.commands(ctx, n, []string{"image", "deactivate", m.volume, m.path}))
+	}
 	return err
 }
 
-// migrate moves a guest live. As in Proxmox, its disk is active on both nodes meanwhile.
+// migrate moves a guest live. As in Proxmox, its disks are active on both nodes meanwhile.
 func (s *soak) migrate(ctx context.Context, g *guest, to *lab.Node) error {
 	from, uri := g.node, fmt.Sprintf("tcp:%s:%d", to.Addr, 20000+s.machines)
 	target, err := s.startQEMU(ctx, g, to, inside.Work, uri)
 	if err != nil {
 		return err
 	}
-	waits, err := startWaitMeter(target)
+	waits, err := startWaitMeter(target, g.disks())
 	if err != nil {
 		return err
 	}
@@ -129,14 +147,14 @@ func (s *soak) migrate(ctx context.Context, g *guest, to *lab.Node) error {
 	g.machine.Kill()
 	err = errors.Join(err, s.follow(g))
 	g.node, g.machine, g.read, g.waits = to, target, 0, waits
-	return errors.Join(err, deactivate(ctx, g, from))
+	return errors.Join(err, s.deactivate(ctx, g, from))
 }
 
-// awaitProgress waits until both guests have booted, and have then advanced each of their counters.
+// awaitProgress waits until the running guests have booted, and have then advanced each of their counters.
 func (s *soak) awaitProgress(ctx context.Context) error {
 	before := map[*guest]ledger{}
 	return s.await(ctx, "the guests' progress", guestLimit, func(context.Context) (err error) {
-		for _, g := range s.guests {
+		for _, g := range s.running {
 			if g.ready && before[g] == nil {
 				before[g] = maps.Clone(g.ledger)
 			}

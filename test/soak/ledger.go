@@ -48,8 +48,8 @@ type transcript struct {
 	expected ledger // what the disk must have at the boot
 	ledger   ledger
 
-	ready, checked bool
-	err            error // the first failure
+	ready, done bool
+	err         error // the first failure
 
 	partial []byte // an unfinished line, which may end on the next host
 }
@@ -81,8 +81,8 @@ func (t *transcript) parse(line string) (err error) {
 	case inside.Ready:
 		t.ready = true
 		return t.ledger.covers(t.expected)
-	case inside.Checked:
-		t.checked = true
+	case inside.Done:
+		t.done = true
 	case inside.Failed:
 		return errors.New(rest)
 	}

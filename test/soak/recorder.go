@@ -33,7 +33,7 @@ type reading struct {
 	journalLines                                      int
 	linesPerMinute                                    float64
 
-	usedBytes, tableBytes float64 // of the volume
+	usedBytes, tableBytes float64 // of the volumes
 }
 
 // resource is something that must not grow with age.
@@ -59,7 +59,7 @@ var resources = []resource{
 		return trend.Sample{Life: r.disk, Value: all / mib, Explained: (all - r.onDisk.unexplainedBytes(r.usedBytes)) / mib}
 	}},
 	// The guests delete as much as they write, and the points and the trash expire.
-	{"the volume's used space, MiB", 64, func(r reading) trend.Sample { return trend.Sample{Life: r.disk, Value: r.usedBytes / mib} }},
+	{"the volumes' used space, MiB", 64, func(r reading) trend.Sample { return trend.Sample{Life: r.disk, Value: r.usedBytes / mib} }},
 	{"journal lines per minute", 5, func(r reading) trend.Sample { return trend.Sample{Value: r.linesPerMinute} }},
 }
 
@@ -75,20 +75,20 @@ func (res resource) series(readings []reading, from, to time.Duration) (samples 
 	return samples
 }
 
-// diskUse describes a data directory. bytes includes logBytes, and files leaves out the log's.
+// diskUse describes a node's data directory and pool together. bytes includes logBytes, and files leaves out the log's.
 type diskUse struct {
 	files           int
 	bytes, logBytes int64
 }
 
-// unexplainedBytes is what neither the volume's data nor a log within its limit accounts for.
+// unexplainedBytes is what neither the volumes' data nor a log within its limit accounts for.
 func (u diskUse) unexplainedBytes(usedBytes float64) float64 {
 	return float64(u.bytes-min(u.logBytes, logAllowanceBytes)) - usedBytes
 }
 
-// measureDisk skips the files that disappear meanwhile.
-func measureDisk(dir string) (use diskUse) {
-	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+// measureDisks skips the files that disappear meanwhile.
+func measureDisks(n *lab.Node) (use diskUse) {
+	count := func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return nil
 		}
@@ -98,13 +98,14 @@ func measureDisk(dir string) (use diskUse) {
 		}
 		allocated := info.Sys().(*syscall.Stat_t).Blocks * 512
 		use.bytes += allocated
-		if strings.HasPrefix(path, dir+"/log/") {
+		if strings.HasPrefix(path, n.DataDir()+"/log/") {
 			use.logBytes += allocated
 		} else {
 			use.files++
 		}
 		return nil
-	})
+	}
+	_ = errors.Join(filepath.WalkDir(n.DataDir(), count), filepath.WalkDir(poolDir(n), count)) // count returns none
 	return use
 }
 
@@ -181,11 +182,11 @@ func read(ctx context.Context, n *lab.Node) (reading, error) {
 		"trinas_volume_used_bytes":      &r.usedBytes,
 		"trinas_volume_table_bytes":     &r.tableBytes,
 	} {
-		if err == nil {
-			*into, err = metrics.Value(name)
+		if err == nil && !(n.Witness && strings.HasPrefix(name, "trinas_volume_")) {
+			*into, err = metrics.Sum(name)
 		}
 	}
 	journal, journalErr := os.ReadFile(n.LogFile())
-	r.journalLines, r.onDisk = bytes.Count(journal, []byte("\n")), measureDisk(n.DataDir())
+	r.journalLines, r.onDisk = bytes.Count(journal, []byte("\n")), measureDisks(n)
 	return r, errors.Join(err, journalErr)
 }

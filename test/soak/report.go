@@ -17,7 +17,7 @@ import (
 func (s *soak) reportWaits() {
 	table := tabwriter.NewWriter(s.progress, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "\nFAULT\tTIMES\tLONGEST I/O WAIT")
-	for _, kind := range faultKinds {
+	for _, kind := range allKinds {
 		times, longest := 0, time.Duration(0)
 		for _, f := range s.faults {
 			if f.kind == kind {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -15,8 +16,6 @@ import (
 	"trinas/test/soak/inside"
 	"trinas/test/soak/noise"
 )
-
-const volume = "vms"
 
 // The limits only tell a hang from slowness, on a busy machine with emulated guests.
 const (
@@ -51,10 +50,11 @@ type soak struct {
 
 	lab, office *lab.Lab
 	far         *lab.Node
-	killed      *lab.Node // whose agent may be down
+	disks       map[*lab.Node][]*nodeDisk // the data disk, and then the pool's
+	down        map[*lab.Node]bool        // whose agents need not be running
 	bulk        noise.Data
 	recorder    *recorder
-	verifier    *verifier // nil while there are no verifications
+	verifiers   []*verifier // one for each volume; none before and after the faults
 
 	image    *vm.Image
 	machines int       // QEMU processes so far
@@ -103,25 +103,11 @@ func (s *soak) setUp(ctx context.Context) error {
 	if s.image, err = vm.Make(s.kernel, self, s.lab.Dir, "virtio_mmio", "virtio_blk"); err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, stepLimit)
-	defer cancel()
-	nodes, far, err := s.lab.FormSites(limited, volume)
-	if err != nil {
+	if err := s.formSites(ctx); err != nil {
 		return err
 	}
-	s.office, s.far = &lab.Lab{Nodes: nodes}, far
-	if err := s.importData(ctx, nodes[spared], diskPath(bulkGuest, 0), s.bulk); err != nil {
+	if err := s.createGuests(ctx); err != nil {
 		return err
-	}
-	s.say("imported %s of bulk data", text.Bytes(uint64(s.bulk.SizeBytes)))
-	s.guests = [2]*guest{{id: 100, role: inside.Database}, {id: 101, role: inside.Files}}
-	for i, g := range s.guests {
-		if err := s.commands(ctx, nodes[i], []string{"image", "import", volume, diskPath(g.id, 0), filepath.Join(s.disks, g.role+".raw")}); err != nil {
-			return err
-		}
-		if err := s.boot(ctx, g, nodes[i], inside.Work, nil); err != nil {
-			return err
-		}
 	}
 	if err := s.startSchedules(ctx); err != nil {
 		return err
@@ -132,25 +118,75 @@ func (s *soak) setUp(ctx context.Context) error {
 	if err := s.awaitCopies(ctx, s.began); err != nil {
 		return err
 	}
-	s.verifier = new(verifier)
+	for _, v := range volumes {
+		s.verifiers = append(s.verifiers, &verifier{volume: v.name})
+	}
 	s.say("the guests are working, and the far site has its first copies")
 	return s.takeLongestWait(&s.calmWait)
+}
+
+// formSites forms the office with a volume in each pool, and the far site.
+func (s *soak) formSites(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	s.lab.Nodes[officeNodes-1].Witness = s.witness
+	if err := s.equipNodes(ctx); err != nil {
+		return err
+	}
+	nodes, far, err := s.lab.FormSites(ctx, fastVolume)
+	if err != nil {
+		return err
+	}
+	s.office, s.far = &lab.Lab{Nodes: nodes}, far
+	for _, n := range s.office.Servers() {
+		err = errors.Join(err, s.commands(ctx, n, []string{"pool", "add", slowPool, poolDir(n)}))
+	}
+	err = errors.Join(err, s.commands(ctx, nodes[spared], []string{"volume", "create", slowVolume, "--pool", slowPool}))
+	for _, n := range nodes {
+		err = errors.Join(err, n.SetStorages(fastVolume, slowVolume))
+	}
+	return err
+}
+
+// createGuests imports all disks, and boots the two guests that work.
+func (s *soak) createGuests(ctx context.Context) error {
+	n := s.lab.Nodes[spared]
+	disks := s.images(n, bulkGuest)
+	if err := errors.Join(s.importData(ctx, n, disks[0], noise.Data{Name: "a system disk", SizeBytes: mib}),
+		s.importData(ctx, n, disks[bulkDisk], s.bulk), s.configureGuest(bulkGuest)); err != nil {
+		return err
+	}
+	s.say("imported %s of bulk data", text.Bytes(uint64(s.bulk.SizeBytes)))
+	s.guests = [2]*guest{{id: databaseGuest, role: inside.Database}, {id: filesGuest, role: inside.Files}}
+	for i, g := range s.guests {
+		for number, m := range s.images(n, g.id) {
+			file := filepath.Join(s.guestFiles, guestDisks[g.id][number].file)
+			if err := s.commands(ctx, s.lab.Nodes[i], []string{"image", "import", m.volume, m.path, file}); err != nil {
+				return err
+			}
+		}
+		if err := errors.Join(s.configureGuest(g.id), s.boot(ctx, g, s.lab.Nodes[i], inside.Work, nil)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // startSchedules sets up the mirror, the trash and the restore points.
 func (s *soak) startSchedules(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
-	n, offer := s.lab.Nodes[spared], []string{volume}
-	for _, id := range s.guestIDs() {
+	n, offer := s.lab.Nodes[spared], []string{fastVolume}
+	for _, id := range guestIDs {
 		offer = append(offer, "--guest", fmt.Sprint(id))
 	}
 	if err := s.far.Mirror(ctx, n, offer, "--every", "30s", "--keep", "last=3"); err != nil {
 		return err
 	}
 	return s.commands(ctx, n,
-		[]string{"volume", "set", volume, "--trash", "2m"},
-		[]string{"protect", volume, "--keep", "last=3", "--every", "1m"})
+		[]string{"volume", "set", fastVolume, "--trash", "2m"},
+		[]string{"volume", "set", slowVolume, "--trash", "2m"},
+		[]string{"protect", fastVolume, "--keep", "last=3", "--every", "1m"})
 }
 
 // commands runs trinas commands until one fails.
@@ -168,7 +204,7 @@ func (s *soak) commands(ctx context.Context, n *lab.Node, commands ...[]string) 
 // watch fails if an agent or a guest has failed, and keeps the verifications going.
 func (s *soak) watch(ctx context.Context) error {
 	for _, n := range s.lab.Nodes {
-		if n != s.killed && !n.Running() {
+		if !s.down[n] && !n.Running() {
 			return fmt.Errorf("the agent of %s has ended: see %[1]s.log", n.Name)
 		}
 	}
@@ -182,8 +218,10 @@ func (s *soak) watch(ctx context.Context) error {
 		default:
 		}
 	}
-	if s.verifier != nil {
-		return s.tendVerifications(ctx)
+	for _, v := range s.verifiers {
+		if err := v.tend(ctx, s.lab.Nodes[spared]); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -16,8 +16,8 @@ import (
 	"trinas/test/seeds"
 )
 
-func firstFaults(seed uint64, count int) (faults []fault) {
-	for f := range plan(seed) {
+func firstFaults(seed uint64, dataNodes, count int) (faults []fault) {
+	for f := range newPlan(seed, dataNodes).rounds() {
 		if faults = append(faults, f); len(faults) == count {
 			break
 		}
@@ -25,16 +25,17 @@ func firstFaults(seed uint64, count int) (faults []fault) {
 	return faults
 }
 
-// Goal: a seed repeats its plan, each round has every kind, the spared node never restarts, and the far
-// site's only copy is never harmed.
+// Goal: a seed repeats its plan, each round has every kind, the spared node does not restart, the far site's
+// only copy is never harmed, and a witness gets neither guests nor primaries.
 func TestPlan(t *testing.T) {
-	seeds.Each(t, 3, 20, func(t *testing.T, seed uint64) {
-		faults := firstFaults(seed, 50*len(faultKinds))
-		if !slices.Equal(faults, firstFaults(seed, len(faults))) || slices.Equal(faults, firstFaults(seed+1, len(faults))) {
+	seeds.Each(t, 4, 20, func(t *testing.T, seed uint64) {
+		dataNodes := options{witness: seed%2 == 0}.dataNodes()
+		faults := firstFaults(seed, dataNodes, 50*len(roundKinds))
+		if !slices.Equal(faults, firstFaults(seed, dataNodes, len(faults))) || slices.Equal(faults, firstFaults(seed+1, dataNodes, len(faults))) {
 			t.Error("the plan does not follow the seed")
 		}
-		for round := range slices.Chunk(faults, len(faultKinds)) {
-			for _, kind := range faultKinds {
+		for round := range slices.Chunk(faults, len(roundKinds)) {
+			for _, kind := range roundKinds {
 				if !slices.ContainsFunc(round, func(f fault) bool { return f.kind == kind }) {
 					t.Errorf("%q is missing from %+v", kind, round)
 				}
@@ -42,8 +43,9 @@ func TestPlan(t *testing.T) {
 		}
 		for _, f := range faults {
 			restarts := f.kind == killAgent || f.kind == killNode || f.kind == replaceDisk
-			if restarts && f.victim == spared || f.victim == farNode && f.kind != killAgent && f.kind != cutCable ||
-				f.other == f.victim || f.other >= officeNodes || f.primary >= officeNodes {
+			needsData := f.kind != killAgent && f.kind != cutCable && f.kind != cutOneWay
+			if restarts && f.victim == spared || needsData && max(f.victim, f.other) >= dataNodes || f.victim == farNode && f.kind == cutOneWay ||
+				f.other == f.victim || f.other >= officeNodes || max(f.primaries[0], f.primaries[1]) >= dataNodes {
 				t.Errorf("the plan has %+v", f)
 			}
 		}
@@ -61,19 +63,19 @@ func TestTranscript(t *testing.T) {
 		return tr
 	}
 	first := follow(nil, "noise\r\n@found commits 0\r\n@ready\r\n@durable commits 12\r\n@durable commits 13")
-	if first.err != nil || !first.ready || first.checked || first.ledger["commits"] != 12 {
+	if first.err != nil || !first.ready || first.done || first.ledger["commits"] != 12 {
 		t.Fatalf("the first boot is %+v", first)
 	}
 	for console, want := range map[string]string{
-		"@found commits 12\n@ready\n@checked\n":            "",
-		"@found commits 13\n@ready\n@checked\n":            "",
+		"@found commits 12\n@ready\n@done\n":               "",
+		"@found commits 13\n@ready\n@done\n":               "",
 		"@found commits 11\n@ready\n@durable commits 12\n": "11 of 12 commits",
-		"@ready\n@checked\n":                               "0 of 12 commits",
+		"@ready\n@done\n":                                  "0 of 12 commits",
 		"@found commits 12\n@ready\n@failed e2fsck: 4\n":   "e2fsck: 4",
 		"@found commits\n":                                 "has the line",
 	} {
 		got := follow(first.ledger, console)
-		if want == "" && (got.err != nil || !got.checked) || want != "" && (got.err == nil || !strings.Contains(got.err.Error(), want)) {
+		if want == "" && (got.err != nil || !got.done) || want != "" && (got.err == nil || !strings.Contains(got.err.Error(), want)) {
 			t.Errorf("%q gives %v, want %q", console, got.err, want)
 		}
 	}

@@ -9,14 +9,16 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/image"
 	"trinas/replica"
+	"trinas/test/lab"
 )
 
 // verifyPause is the time between the end of a verification and the request for the next one. The
 // agents' own schedule cannot be shorter than an hour.
 const verifyPause = time.Minute
 
-// verifier judges the volume's verifications. Replicas may differ only where the soak has damaged them.
+// verifier judges a volume's verifications. Replicas may differ only where the soak has damaged them.
 type verifier struct {
+	volume      string
 	damage      []damagePeriod
 	urgentSince time.Time // a verification that begins after this is awaited
 	nextRequest time.Time
@@ -32,10 +34,15 @@ type damagePeriod struct {
 }
 
 // expectDamage excuses the findings on a node until the returned function is called.
-func (v *verifier) expectDamage(node string) (repaired func()) {
-	i := len(v.damage)
-	v.damage = append(v.damage, damagePeriod{node: node, from: time.Now()})
-	return func() { v.damage[i].to = time.Now() }
+func (s *soak) expectDamage(node string) (repaired func()) {
+	for _, v := range s.verifiers {
+		v.damage = append(v.damage, damagePeriod{node: node, from: time.Now()})
+	}
+	return func() {
+		for _, v := range s.verifiers {
+			v.damage[len(v.damage)-1].to = time.Now()
+		}
+	}
 }
 
 func (v *verifier) explains(f replica.VerifyFinding) bool {
@@ -62,40 +69,42 @@ func (v *verifier) judge(st *replica.VerifyStatus) error {
 	return nil
 }
 
-// tendVerifications judges a verification that has ended, and requests the next one when it is due.
-// During a fault the spared node may not reach the primary, which only postpones both.
-func (s *soak) tendVerifications(ctx context.Context) error {
+// tend judges a verification that has ended, and requests the next one when it is due.
+// During a fault the node may not reach the primary, which only postpones both.
+func (v *verifier) tend(ctx context.Context, n *lab.Node) error {
 	const requestLimit = 5 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
-	v, n := s.verifier, s.lab.Nodes[spared]
-	status, err := n.Volume(ctx, volume)
+	status, err := n.Volume(ctx, v.volume)
 	st := status.Verify
 	if err != nil || st == nil || st.State == replica.VerifyRunning || st.State == replica.VerifyPaused {
 		return nil
 	}
 	if st.State == replica.VerifyDone && st.Began.After(v.lastBegan) {
 		if err := v.judge(st); err != nil {
-			return err
+			return fmt.Errorf("volume %s: %w", v.volume, err)
 		}
 		if v.nextRequest = time.Now(); v.lastBegan.After(v.urgentSince) {
 			v.nextRequest = v.nextRequest.Add(verifyPause)
 		}
 	}
 	if time.Now().After(v.nextRequest) {
-		_, _ = n.CLI(ctx, "verify", volume, "--repair", "--wait=false") // it is repeated unless one begins
+		_, _ = n.CLI(ctx, "verify", v.volume, "--repair", "--wait=false") // it is repeated unless one begins
 		v.nextRequest = time.Now().Add(2 * requestLimit)
 	}
 	return nil
 }
 
-// awaitVerification waits for the end of a verification that begins after the call.
+// awaitVerification waits for the end of a verification of each volume that begins after the call.
 func (s *soak) awaitVerification(ctx context.Context) error {
-	v := s.verifier
-	v.urgentSince, v.nextRequest = time.Now(), time.Now()
+	for _, v := range s.verifiers {
+		v.urgentSince, v.nextRequest = time.Now(), time.Now()
+	}
 	return s.await(ctx, "a verification", 2*s.bulkLimit(), func(context.Context) error {
-		if !v.lastBegan.After(v.urgentSince) {
-			return fmt.Errorf("the last complete one began at %s", v.lastBegan.Format(time.TimeOnly))
+		for _, v := range s.verifiers {
+			if !v.lastBegan.After(v.urgentSince) {
+				return fmt.Errorf("the last complete one of %s began at %s", v.volume, v.lastBegan.Format(time.TimeOnly))
+			}
 		}
 		return nil
 	})
@@ -103,14 +112,14 @@ func (s *soak) awaitVerification(ctx context.Context) error {
 
 // checkNothingKept fails if a repair has replaced bytes that pass their checksum. The soak's damage never
 // does, so a replica has gone wrong, even if the verification's finding fell into a period of damage.
-func (s *soak) checkNothingKept(ctx context.Context) error {
+func (s *soak) checkNothingKept(ctx context.Context, volume string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
 	client := control.NewClient(s.lab.Nodes[spared].Socket())
 	defer client.Close()
 	entries, err := client.ListFiles(ctx, volume, control.ListRequest{All: true})
 	if slices.ContainsFunc(entries, func(e image.Entry) bool { return e.Path == replica.ReplacedDir }) {
-		return fmt.Errorf("a repair has replaced bytes that have a valid checksum: see %s in the volume and in the agents' logs", replica.ReplacedDir)
+		return fmt.Errorf("a repair has replaced bytes that have a valid checksum: see %s in volume %s and in the agents' logs", replica.ReplacedDir, volume)
 	}
 	return err
 }

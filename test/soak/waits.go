@@ -8,14 +8,14 @@ import (
 	"trinas/test/lab/vm"
 )
 
-// dataDevice is the ID of a guest's data disk in QEMU.
-const dataDevice = "data-disk"
+// deviceID returns QEMU's ID of the disk with a serial number.
+func deviceID(serial string) string { return serial + "-disk" }
 
-// waitMeter reads QEMU's histograms of a data disk's reads, writes and flushes. They have every request,
-// which a probe in a slow guest would not.
+// waitMeter reads QEMU's histograms of the reads, writes and flushes to a guest's disks in the volumes. They have
+// every request, which a probe in a slow guest would not.
 type waitMeter struct {
 	machine *vm.Machine
-	counts  []uint64 // by bin, at the previous reading
+	counts  []uint64 // of all disks, by bin, at the previous reading
 }
 
 // binEnd is the upper bound of a bin. The first 600 have 0.1 s each, and the others 10 s.
@@ -26,12 +26,14 @@ func binEnd(bin int) time.Duration {
 	return time.Minute + time.Duration(bin-599)*10*time.Second
 }
 
-func startWaitMeter(m *vm.Machine) (*waitMeter, error) {
+func startWaitMeter(m *vm.Machine, disks []guestDisk) (w *waitMeter, err error) {
 	var boundaries []time.Duration
 	for bin := 0; binEnd(bin) <= guestLimit; bin++ {
 		boundaries = append(boundaries, binEnd(bin))
 	}
-	err := m.Do("block-latency-histogram-set", map[string]any{"id": dataDevice, "boundaries": boundaries}, nil)
+	for _, d := range disks {
+		err = errors.Join(err, m.Do("block-latency-histogram-set", map[string]any{"id": deviceID(d.serial), "boundaries": boundaries}, nil))
+	}
 	return &waitMeter{machine: m, counts: make([]uint64, len(boundaries)+1)}, err
 }
 
@@ -48,19 +50,22 @@ func (w *waitMeter) longest() (longest time.Duration, err error) {
 	if err := w.machine.Do("query-blockstats", nil, &devices); err != nil {
 		return 0, err
 	}
+	counts, found := make([]uint64, len(w.counts)), false
 	for _, d := range devices {
-		if len(d.Stats.Write.Bins) != len(w.counts) { // another disk
-			continue
+		for bin, writes := range d.Stats.Write.Bins { // a disk outside the volumes has none
+			counts[bin], found = counts[bin]+d.Stats.Read.Bins[bin]+writes+d.Stats.Flush.Bins[bin], true
 		}
-		for bin, before := range w.counts {
-			w.counts[bin] = d.Stats.Read.Bins[bin] + d.Stats.Write.Bins[bin] + d.Stats.Flush.Bins[bin]
-			if w.counts[bin] > before {
-				longest = binEnd(bin)
-			}
-		}
-		return longest, nil
 	}
-	return 0, fmt.Errorf("%s has no latency histogram", w.machine.Name)
+	if !found {
+		return 0, fmt.Errorf("%s has no latency histogram", w.machine.Name)
+	}
+	for bin, before := range w.counts {
+		if counts[bin] > before {
+			longest = binEnd(bin)
+		}
+	}
+	w.counts = counts
+	return longest, nil
 }
 
 // noteWait adds a guest's requests to longestWait. It must precede the end of the guest's QEMU.

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	clusterDir = dataDir + "/postgres"
+	clusterDir = tablesDir + "/postgres" // its WAL is in dataDir
 	serverLog  = "/tmp/postgres.log"
 
 	// The workload is paced, so that emulated guests leave CPU time for the agents.
@@ -150,6 +150,8 @@ func (d *database) bench() error {
 		}
 	}
 }
+
+func (d *database) stop() error { return d.run(d.command("pg_ctl", "stop")) }
 
 func (d *database) check() error {
 	return d.run(d.command("pg_amcheck", "--heapallindexed", "--parent-check", "postgres"),

@@ -63,6 +63,8 @@ func (f *files) open() error {
 
 func (f *files) loops() []func() error { return []func() error{f.cycle} }
 
+func (f *files) stop() error { return nil }
+
 func (f *files) cycle() error {
 	for ; ; time.Sleep(copyPause) {
 		if err := f.add(); err != nil {

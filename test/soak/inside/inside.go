@@ -1,9 +1,10 @@
 // Package inside is the first process of the soak's guests. It mounts a read-only Debian system, and
-// runs a workload on the disk under test. It must never report work that the disk has not
+// runs a workload on the disks under test. It must never report work that the disk has not
 // acknowledged, and never continue after an error.
 package inside
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"os"
@@ -22,7 +23,7 @@ const (
 	Found   = "@found"   // COUNTER N: the disk had this at the boot
 	Ready   = "@ready"   // all counters have been found
 	Durable = "@durable" // COUNTER N: the disk has acknowledged this
-	Checked = "@checked" // the mode Check has passed
+	Done    = "@done"    // the mode Check has passed, or the guest has shut down
 	Failed  = "@failed"  // TEXT: the guest has stopped
 )
 
@@ -34,7 +35,7 @@ const (
 
 // The values of mode= on the kernel's command line.
 const (
-	Work  = "work"  // recover from a power failure, and work
+	Work  = "work"  // recover from a power failure, and work until the console receives a line
 	Check = "check" // recover from a power failure, and check everything
 )
 
@@ -42,11 +43,15 @@ const (
 const (
 	SystemDisk = "system"
 	DataDisk   = "data"
+	TablesDisk = "tables" // only of the role Database
 )
 
-const dataDir = "/mnt"
+const dataDir, tablesDir = "/mnt", "/srv"
 
-// workload is what a guest does with the file system at dataDir.
+// disk is one that the guest writes to.
+type disk struct{ serial, dir, device string }
+
+// workload is what a guest does with its file systems.
 type workload interface {
 	// open recovers from a power failure, and reports each counter as Found.
 	open() error
@@ -54,6 +59,8 @@ type workload interface {
 	loops() []func() error
 	// check verifies all data, and closes its files.
 	check() error
+	// stop ends the programs that hold data in memory. The loops may fail meanwhile.
+	stop() error
 }
 
 // Main never returns, because the kernel panics when its first process ends.
@@ -61,7 +68,7 @@ func Main() {
 	if err := work(); err != nil {
 		fmt.Println(Failed, strings.ReplaceAll(err.Error(), "\n", " | "))
 	} else {
-		fmt.Println(Checked)
+		fmt.Println(Done)
 	}
 	for {
 		time.Sleep(time.Hour)
@@ -69,15 +76,14 @@ func Main() {
 }
 
 func work() error {
-	var w workload = new(database)
+	w, disks := workload(new(database)), []disk{{serial: DataDisk, dir: dataDir}, {serial: TablesDisk, dir: tablesDir}}
 	if os.Getenv("role") == Files {
-		w = new(files)
+		w, disks = new(files), disks[:1]
 	}
-	disk, err := enterDebian()
-	if err != nil {
+	if err := enterDebian(disks); err != nil {
 		return err
 	}
-	if err := mountData(disk); err != nil {
+	if err := each(disks, disk.mountChecked); err != nil {
 		return err
 	}
 	if err := w.open(); err != nil {
@@ -88,27 +94,58 @@ func work() error {
 		if err := w.check(); err != nil {
 			return err
 		}
-		return fsck(disk)
+		return each(disks, disk.check)
 	}
-	ended := make(chan error)
+	ended, told := make(chan error), make(chan error)
 	for _, loop := range w.loops() {
 		go func() { ended <- loop() }()
 	}
-	return <-ended
+	go func() { told <- awaitLine() }()
+	select {
+	case err := <-ended:
+		return err
+	case err := <-told:
+		err = errors.Join(err, w.stop())
+		unix.Sync()
+		return err
+	}
 }
 
-// enterDebian makes the system disk the root directory, and returns the device of the data disk.
-func enterDebian() (string, error) {
+func each(disks []disk, do func(disk) error) (err error) {
+	for _, d := range disks {
+		err = errors.Join(err, do(d))
+	}
+	return err
+}
+
+// awaitLine reads a line from the console. An echo would get into the guest's own lines.
+func awaitLine() error {
+	mode, err := unix.IoctlGetTermios(0, unix.TCGETS)
+	if err != nil {
+		return err
+	}
+	mode.Lflag &^= unix.ECHO
+	if err := unix.IoctlSetTermios(0, unix.TCSETS, mode); err != nil {
+		return err
+	}
+	_, err = bufio.NewReader(os.Stdin).ReadString('\n')
+	return err
+}
+
+// enterDebian finds the disks' devices, and makes the system disk the root directory.
+func enterDebian(disks []disk) error {
 	const root = "/debian"
 	if err := errors.Join(vm.SetUp(), mount("sysfs", "/sys", "sysfs", 0)); err != nil {
-		return "", err
+		return err
 	}
 	system, err := findDisk(SystemDisk)
-	if err != nil {
-		return "", err
+	for i := 0; i < len(disks) && err == nil; i++ {
+		disks[i].device, err = findDisk(disks[i].serial)
 	}
-	data, err := findDisk(DataDisk)
-	return data, errors.Join(err,
+	if err != nil {
+		return err
+	}
+	return errors.Join(
 		mount(system, root, "ext4", unix.MS_RDONLY),
 		mount("proc", root+"/proc", "proc", 0),
 		mount("devtmpfs", root+"/dev", "devtmpfs", 0),
@@ -139,24 +176,24 @@ func findDisk(serial string) (string, error) {
 	return "", fmt.Errorf("none of %v has the serial number %q", disks, serial)
 }
 
-// mountData checks and mounts the data disk.
-func mountData(disk string) error {
+// mountChecked checks and mounts the disk.
+func (d disk) mountChecked() error {
 	// The first mount replays the journal.
-	if err := mount(disk, dataDir, "ext4", 0); err != nil {
+	if err := mount(d.device, d.dir, "ext4", 0); err != nil {
 		return err
 	}
-	if err := fsck(disk); err != nil {
+	if err := d.check(); err != nil {
 		return err
 	}
-	return mount(disk, dataDir, "ext4", 0)
+	return mount(d.device, d.dir, "ext4", 0)
 }
 
-// fsck unmounts the data disk, and checks it without repairing anything.
-func fsck(disk string) error {
-	if err := unix.Unmount(dataDir, 0); err != nil {
-		return fmt.Errorf("unmount %s: %w", dataDir, err)
+// check unmounts the disk, and checks it without repairing anything.
+func (d disk) check() error {
+	if err := unix.Unmount(d.dir, 0); err != nil {
+		return fmt.Errorf("unmount %s: %w", d.dir, err)
 	}
-	return run("e2fsck", "-f", "-n", disk)
+	return run("e2fsck", "-f", "-n", d.device)
 }
 
 // dropCache makes the next reads come from the disk.

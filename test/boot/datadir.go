@@ -30,7 +30,7 @@ systemctl start trinas
 trinas status --json | grep -q "\"data_dir\": \"$1\""
 `
 
-// dataDir checks README's --data-dir inside the unit's sandbox, on the first node and on those that
+// dataDir checks the manual's --data-dir inside the unit's sandbox, on the first node and on those that
 // inherit it. One node then moves its data to the default directory and back.
 func (t *trial) dataDir(ctx context.Context) error {
 	for _, m := range t.nodes {

@@ -1,5 +1,5 @@
 // Command boot tries the package as an admin meets it: three Debian systems with systemd, apt install
-// from a signed repository, the commands of README's set-up section, upgrade, removal and purge, the
+// from a signed repository, the commands of the manual's set-up section, upgrade, removal and purge, the
 // journal, a disk that hangs, what the agent may do to Proxmox HA, the mount that the storage plugin makes, and a shutdown under it. The
 // README of this folder says what is shown.
 //

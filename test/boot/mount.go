@@ -109,7 +109,7 @@ func (t *trial) mount(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	script, err := readMountScript("docs/installation.md")
+	script, err := readMountScript(setupPage)
 	if err != nil {
 		return err
 	}

@@ -124,7 +124,7 @@ func (t *trial) join(ctx context.Context) error {
 	return t.settled(ctx)
 }
 
-// What README says is open: after the installation, and in a cluster.
+// The ports that the manual lists as open: after the installation, and in a cluster.
 const (
 	openInstalled = "127.0.0.1:2049"
 	openInCluster = "*:7370 127.0.0.1:111 127.0.0.1:2049 127.0.0.1:7372"

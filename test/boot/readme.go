@@ -8,10 +8,13 @@ import (
 	"trinas/test/lab"
 )
 
-// setupTitle is the section of README.md whose commands are run.
-const setupTitle = "## Set it up on three nodes"
+// setupPage has the set-up without Proxmox.
+const setupPage = "docs/installation-variants.md"
 
-// mountTitle is the section of docs/installation.md whose commands need a Linux NFS client.
+// setupTitle is its section whose commands are run.
+const setupTitle = "## Set it up without Proxmox"
+
+// mountTitle is its section whose commands need a Linux NFS client.
 const mountTitle = "## Mount a volume without Proxmox"
 
 // step is a command of the set-up section.
@@ -23,11 +26,6 @@ type step struct {
 // places says where a command belongs, by how its comment begins.
 func places() map[string][]int {
 	return map[string][]int{"on each": {0, 1, 2}, "on the first": {0}, "on the second": {1}, "on the third": {2}, "anywhere": {2}}
-}
-
-// leftOut are commands that a machine without Proxmox cannot run.
-func leftOut() map[string]string {
-	return map[string]string{"pvesm": "this is no Proxmox VE node"}
 }
 
 // readSection returns the text below a heading of a page, up to the next one.
@@ -44,7 +42,7 @@ func readSection(path, title string) (string, error) {
 	return section, nil
 }
 
-// readSteps returns the commands of README's set-up section in their order. A command whose place is
+// readSteps returns the commands of the set-up section in their order. A command whose place is
 // not known is an error: it would not be tested.
 func readSteps(path string) ([]step, error) {
 	section, err := readSection(path, setupTitle)
@@ -93,8 +91,8 @@ func readMountScript(path string) (string, error) {
 	return script, nil
 }
 
-// fill puts what trinas init or trinas token printed in the place of README's example of it, and
-// the machines' network in the place of README's.
+// fill puts what trinas init or trinas token printed in the place of the page's example of it, and
+// the machines' network in the place of the page's.
 func (s step) fill(printed string) (string, error) {
 	want := strings.Fields(s.command)
 	if len(want) < 2 || want[0] != "trinas" || want[1] != "join" {
@@ -106,5 +104,5 @@ func (s step) fill(printed string) (string, error) {
 			return strings.Join(got, " "), nil
 		}
 	}
-	return "", fmt.Errorf("README has %q, and nothing like it was printed before:\n%s", s.command, printed)
+	return "", fmt.Errorf("the manual has %q, and nothing like it was printed before:\n%s", s.command, printed)
 }

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// Goal: README's own section is understood, ends with a volume, and a command without a place is
+// Goal: the manual's own section is understood, ends with a volume, and a command without a place is
 // refused.
 func TestReadSteps(t *testing.T) {
-	steps, err := readSteps("../../README.md")
+	steps, err := readSteps("../../" + setupPage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,7 +21,7 @@ func TestReadSteps(t *testing.T) {
 	all := strings.Join(commands, "\n")
 	for _, want := range []string{"apt install trinas", "trinas init", "trinas join", "trinas volume create"} {
 		if !strings.Contains(all, want) {
-			t.Errorf("README's set-up lacks %q", want)
+			t.Errorf("the set-up lacks %q", want)
 		}
 	}
 	path := filepath.Join(t.TempDir(), "README.md")
@@ -35,7 +35,7 @@ func TestReadSteps(t *testing.T) {
 
 // Goal: the installation guide's mount is found, and is nothing but its commands.
 func TestReadMountScript(t *testing.T) {
-	script, err := readMountScript("../../docs/installation.md")
+	script, err := readMountScript("../../" + setupPage)
 	if err != nil || !strings.HasPrefix(script, "mkdir /mnt/vms\n") || !strings.HasSuffix(script, "\nsystemctl restart trinas\n") {
 		t.Errorf("%q, %v", script, err)
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	volumeName   = "vms" // README's
+	volumeName   = "vms" // the manual's
 	settleWithin = 30 * time.Second
 )
 
@@ -53,7 +53,7 @@ func (t *trial) run(ctx context.Context) error {
 	return nil
 }
 
-// setUp runs README's commands, each where its comment says.
+// setUp runs the manual's commands, each where its comment says.
 func (t *trial) setUp(ctx context.Context) error {
 	if err := t.installProxmox(ctx, t.nodes...); err != nil {
 		return err
@@ -66,17 +66,13 @@ func (t *trial) setUp(ctx context.Context) error {
 			return err
 		}
 	}
-	steps, err := readSteps("README.md")
+	steps, err := readSteps(setupPage)
 	if err != nil {
 		return err
 	}
 	began := time.Now()
 	printed := ""
 	for _, s := range steps {
-		if why := leftOut()[strings.Fields(s.command)[0]]; why != "" {
-			fmt.Printf("left out: %s: %s\n", strings.Fields(s.command)[0], why)
-			continue
-		}
 		command, err := s.fill(printed)
 		if err != nil {
 			return err
@@ -105,7 +101,7 @@ func (t *trial) setUp(ctx context.Context) error {
 	if err := t.settled(ctx); err != nil {
 		return err
 	}
-	report("README's commands, to three replicas UpToDate", time.Since(began), 5*time.Minute)
+	report("the manual's commands, to three replicas UpToDate", time.Since(began), 5*time.Minute)
 	for _, m := range t.nodes {
 		if err := awaitOpen(ctx, m, openInCluster); err != nil {
 			return err

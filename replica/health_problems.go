@@ -24,7 +24,11 @@ type condition struct {
 func (n *Node) ownConditions() (all []condition) {
 	name := n.identity.Name
 	if n.speed.IsSlow() {
-		all = append(all, condition{status.LogSlow, "the disk of its log is slow",
+		kind := status.LogSlow
+		if !n.speed.Lasts() {
+			kind.NodeHealth = Degraded
+		}
+		all = append(all, condition{kind, "the disk of its log is slow",
 			"the disk of the log on " + name + " is slow", "check the disk under its data directory (trinas load, smartctl)"})
 	}
 	if lack := n.dataDirSpace().Shortage(); lack != "" {

@@ -125,6 +125,8 @@ func TestCluster_Health(t *testing.T) {
 		}
 		c.slowDisk(2, 400*time.Millisecond)
 		c.longestWrite(1, vol, f, 5*time.Second)
+		c.mustBe(3, 2, replica.Degraded, "log is slow; its CPUs are busy")
+		c.longestWrite(1, vol, f, 35*time.Second)
 		c.mustBe(3, 2, replica.Unfit, "log is slow; its CPUs are busy")
 		c.slowDisk(2, 0)
 		c.Net.Isolate(3)

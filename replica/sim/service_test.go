@@ -215,7 +215,7 @@ func TestCluster_Stuck(t *testing.T) {
 }
 
 // Goal: a node that is Unfit is given no new image while others could take it, continues with those that it has, and
-// takes them where nobody is better. Method: slow logs.
+// takes them where nobody is better. A brief stall, as at a boot, refuses no guest. Method: slow logs.
 func TestCluster_UnfitTakesNoImage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -224,6 +224,7 @@ func TestCluster_UnfitTakesNoImage(t *testing.T) {
 		f := c.create(vol, "busy")
 		c.create(vol, "has")
 		c.create(vol, "new")
+		c.create(vol, "early")
 		slow := c.Primary(vol)
 		other := slow%3 + 1
 		activate := func(node uint64, path string) error {
@@ -237,6 +238,10 @@ func TestCluster_UnfitTakesNoImage(t *testing.T) {
 		}
 		c.slowDisk(slow, 400*time.Millisecond)
 		c.longestWrite(other, vol, f, 10*time.Second)
+		if err := activate(slow, "early"); err != nil {
+			t.Errorf("a new image on a node whose log has only just become slow: %v", err)
+		}
+		c.longestWrite(other, vol, f, 35*time.Second)
 		if err := activate(slow, "new"); !errors.Is(err, replica.ErrUnfit) || !strings.Contains(err.Error(), "slow") {
 			t.Errorf("a new image on a node with a slow log: %v", err)
 		}
@@ -249,7 +254,7 @@ func TestCluster_UnfitTakesNoImage(t *testing.T) {
 		for node := uint64(1); node <= 3; node++ {
 			c.slowDisk(node, 400*time.Millisecond)
 		}
-		c.longestWrite(other, vol, f, 15*time.Second)
+		c.longestWrite(other, vol, f, 45*time.Second)
 		if err := activate(slow, "new"); err != nil {
 			t.Errorf("where all logs are slow: %v", err)
 		}

@@ -25,7 +25,7 @@ func TestCluster_UnfitWithoutReplica(t *testing.T) {
 		f := c.create(busy, "f")
 		c.Transfer(busy, slow)
 		c.slowDisk(slow, 400*time.Millisecond)
-		c.longestWrite(other, busy, f, 10*time.Second)
+		c.longestWrite(other, busy, f, 45*time.Second)
 		c.Node(slow).Gather(t.Context())
 		if err := c.Node(slow).Activate(t.Context(), "single", "new"); !errors.Is(err, replica.ErrUnfit) {
 			t.Errorf("a new image: %v", err)
@@ -48,7 +48,7 @@ func TestCluster_UnfitRollsBack(t *testing.T) {
 		f := c.create(vol, "f")
 		c.Transfer(vol, 2)
 		c.slowDisk(2, 400*time.Millisecond)
-		c.longestWrite(1, vol, f, 10*time.Second)
+		c.longestWrite(1, vol, f, 45*time.Second)
 		slow := c.Node(2)
 		slow.Gather(ctx)
 		if err := slow.Activate(ctx, "v", "disk"); !errors.Is(err, replica.ErrUnfit) {

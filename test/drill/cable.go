@@ -115,6 +115,9 @@ func awaitFit(ctx context.Context, l *lab.Lab) error {
 			if i := slices.IndexFunc(st.Nodes, func(n replica.NodeStatus) bool { return n.Health == replica.Unfit }); i >= 0 {
 				return false, fmt.Errorf("%s: %s", st.Nodes[i].Name, st.Nodes[i].HealthReason)
 			}
+			if slices.ContainsFunc(st.Health.Problems, func(p replica.Problem) bool { return p.Check == "log-slow" }) {
+				return false, errors.New("a node's log is slow")
+			}
 			err = drill.Ready(*st.Status, volume)
 			return err == nil, err
 		})

@@ -357,8 +357,8 @@ func (n *Node) Await(ctx context.Context, what string, holds func(context.Contex
 	}
 }
 
-// Activate activates an image on the node. It first waits while the node is unfit, which one stall of a
-// busy test machine's disk causes for half a minute.
+// Activate activates an image on the node. It first waits while the node is unfit, which a busy test
+// machine's disk can cause.
 func (n *Node) Activate(ctx context.Context, volume, path string) error {
 	err := n.Await(ctx, "the end of the state Unfit", func(ctx context.Context) (bool, error) {
 		st, err := n.Status(ctx)

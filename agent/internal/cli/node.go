@@ -34,9 +34,10 @@ func (c *cli) nodeList() *cobra.Command {
 
 - Healthy: nothing is wrong.
 - Degraded: the node serves, but its data disk or a replica has failed, a replica is resyncing, a
-  named pool is full, or the machine is overloaded.
-- Unfit: the node should get no new work. Its log has failed or is slow, its data directory is full,
-  it is unreachable, or it has reached no majority of the voting nodes for 10 seconds.`,
+  named pool is full, its log has just become slow, or the machine is overloaded.
+- Unfit: the node should get no new work. Its log has failed or has been slow for 30 seconds, its
+  data directory is full, it is unreachable, or it has reached no majority of the voting nodes for
+  10 seconds.`,
 		Example: `  trinas node list`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

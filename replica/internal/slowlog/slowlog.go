@@ -5,7 +5,9 @@
 //
 // The log counts as slow when slowSyncs log writes within slowWindow have each taken Threshold or
 // longer. The node then transfers its leaderships to members whose log is not slow, and leaves
-// campaigning to the others. It recovers after slowQuiet without a slow write.
+// campaigning to the others. It recovers after slowQuiet without a slow write. It refuses new guests
+// only if its writes are still slow after slowLasting: a consumer SSD stalls now and then, above all
+// at a boot, and a guest that Proxmox fails to start then stays off.
 //
 // A hung write counts once for each Threshold that it lasts, so that detection need not wait for it
 // to finish. If the log is idle and a write to an object hangs, the log is probed with a write
@@ -26,9 +28,10 @@ import (
 const Threshold = diskhealth.SlowRequest
 
 const (
-	slowSyncs  = 3
-	slowWindow = 10 * time.Second
-	slowQuiet  = 30 * time.Second
+	slowSyncs   = 3
+	slowWindow  = 10 * time.Second
+	slowQuiet   = 30 * time.Second
+	slowLasting = 30 * time.Second
 )
 
 // Detector detects that a node's log is slow.
@@ -41,6 +44,7 @@ type Detector struct {
 	inflight int             // how often the write in flight has been counted
 	late     []time.Duration // when the last slowSyncs slow writes were noticed
 	slow     bool
+	since    time.Duration // when slow became true
 }
 
 // Synced records the duration of a completed write.
@@ -89,6 +93,9 @@ func (s *Detector) Check(taken, now time.Duration) (slow, changed bool) {
 	case len(s.late) == 0 || now-s.late[len(s.late)-1] >= slowQuiet:
 		s.slow = false
 	}
+	if s.slow && !was {
+		s.since = now
+	}
 	return s.slow, s.slow != was
 }
 
@@ -97,4 +104,11 @@ func (s *Detector) IsSlow() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.slow
+}
+
+// Lasts reports whether the log is slow, and has had a slow write slowLasting or more after it became so.
+func (s *Detector) Lasts() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.slow && s.late[len(s.late)-1]-s.since >= slowLasting
 }

@@ -119,7 +119,7 @@ var (
 // Disks and pools.
 var (
 	LogSlow = declare(Kind{Name: "log-slow", Severity: Warning, NodeHealth: Unfit,
-		Meaning: "The disk of a node's log is slow."})
+		Meaning: "The disk of a node's log is slow. That only makes the node Degraded, unless it lasts for 30 seconds."})
 	DiskSlow = declare(Kind{Name: "disk-slow", Severity: Warning,
 		Meaning: "A pool's disk does not answer, or is far slower than those of the other nodes."})
 	DiskErrors = declare(Kind{Name: "disk-errors", Severity: Warning,

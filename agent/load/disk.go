@@ -1,15 +1,13 @@
 package load
 
 import (
-	"bufio"
-	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"github.com/shirou/gopsutil/v3/disk"
 	"golang.org/x/sys/unix"
 
@@ -78,7 +76,8 @@ type mount struct {
 	dir, source string
 }
 
-// mountTable returns the mounts in the order in which they were made.
+// mountTable returns the mounts in the order in which they were made. Package mounts lacks their device numbers,
+// and procfs refuses the whole table for one line that it cannot parse.
 func (s *Sampler) mountTable() (all []mount) {
 	b, _ := os.ReadFile(filepath.Join(s.opt.Proc, "self/mountinfo")) // no disk is found without it
 	for line := range strings.Lines(string(b)) {
@@ -167,19 +166,16 @@ type pressureTotals map[string]uint64
 
 // pressure reads /proc/pressure, which gopsutil does not; nil where the kernel has none.
 func (s *Sampler) pressure(span float64) *Pressure {
+	proc, err := procfs.NewFS(s.opt.Proc)
+	if err != nil {
+		return nil
+	}
 	totals := pressureTotals{}
 	for _, what := range []string{"cpu", "io", "memory"} {
-		b, err := os.ReadFile(filepath.Join(s.opt.Proc, "pressure", what))
-		if err != nil {
-			continue
-		}
-		// some avg10=0.00 avg60=0.00 avg300=0.00 total=0
-		for lines := bufio.NewScanner(bytes.NewReader(b)); lines.Scan(); {
-			kind, rest, _ := strings.Cut(lines.Text(), " ")
-			if _, total, ok := strings.Cut(rest, "total="); ok {
-				if n, err := strconv.ParseUint(total, 10, 64); err == nil {
-					totals[what+" "+kind] = n
-				}
+		stats, _ := proc.PSIStatsForResource(what) // a kernel without them gives no lines
+		for kind, line := range map[string]*procfs.PSILine{"some": stats.Some, "full": stats.Full} {
+			if line != nil {
+				totals[what+" "+kind] = line.Total
 			}
 		}
 	}

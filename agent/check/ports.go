@@ -1,15 +1,16 @@
 package check
 
 import (
+	"bufio"
+	"bytes"
 	"context"
+	"encoding/hex"
 	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
-
-	"github.com/prometheus/procfs"
 
 	"trinas/agent/config"
 	"trinas/nfsgw/nfs3"
@@ -19,7 +20,7 @@ import (
 // listener is a TCP socket that waits for connections.
 type listener struct {
 	addr  netip.AddrPort
-	inode uint64
+	inode string
 }
 
 // wantedPort is an address that the agent listens on.
@@ -163,39 +164,56 @@ func overlap(a, b netip.AddrPort) bool {
 }
 
 // tcpListen is a listening socket's state in /proc/net/tcp (TCP_LISTEN of the kernel's tcp_states.h).
-const tcpListen = 0x0A
+const tcpListen = "0A"
 
-func (h Host) proc() (procfs.FS, error) { return procfs.NewFS(filepath.Join(h.Root, "proc")) }
-
-// listeners returns the machine's listening TCP sockets.
-func (h Host) listeners() (all []listener, err error) {
-	proc, err := h.proc()
-	if err != nil {
-		return nil, err
-	}
-	v4, err := proc.NetTCP()
-	if err != nil {
-		return nil, err
-	}
-	v6, err := proc.NetTCP6()
-	if err != nil && !os.IsNotExist(err) { // IPv6 may be off
-		return nil, err
-	}
-	for _, socket := range append(v4, v6...) {
-		if addr, ok := netip.AddrFromSlice(socket.LocalAddr); ok && socket.St == tcpListen {
-			all = append(all, listener{netip.AddrPortFrom(addr.Unmap(), uint16(socket.LocalPort)), socket.Inode})
+// listeners reads /proc/net/tcp and tcp6 (proc(5)).
+func (h Host) listeners() ([]listener, error) {
+	var out []listener
+	for _, file := range []string{"proc/net/tcp", "proc/net/tcp6"} {
+		raw, err := h.read(file)
+		if os.IsNotExist(err) && file == "proc/net/tcp6" {
+			continue // IPv6 is off
+		}
+		if err != nil {
+			return nil, err
+		}
+		lines := bufio.NewScanner(bytes.NewReader(raw))
+		for lines.Scan() {
+			f := strings.Fields(lines.Text())
+			if len(f) < 10 || f[3] != tcpListen {
+				continue
+			}
+			if addr, ok := parseHexAddr(f[1]); ok {
+				out = append(out, listener{addr, f[9]})
+			}
 		}
 	}
-	return all, nil
+	return out, nil
+}
+
+// parseHexAddr reads "0100007F:0801": words of four bytes in the machine's order, which is little
+// endian on all that trinas is built for, then the port.
+func parseHexAddr(text string) (netip.AddrPort, bool) {
+	host, port, _ := strings.Cut(text, ":")
+	b, err := hex.DecodeString(host)
+	p, portErr := strconv.ParseUint(port, 16, 16)
+	if err != nil || portErr != nil || len(b)%4 != 0 {
+		return netip.AddrPort{}, false
+	}
+	for i := 0; i < len(b); i += 4 {
+		b[i], b[i+1], b[i+2], b[i+3] = b[i+3], b[i+2], b[i+1], b[i]
+	}
+	addr, ok := netip.AddrFromSlice(b)
+	return netip.AddrPortFrom(addr.Unmap(), uint16(p)), ok
 }
 
 // owner finds the process that has a socket open: the one that is not systemd, where systemd shares
 // it. 0 when there is none, or none that this user may see.
-func (h Host) owner(inode uint64) (pid int, name string) {
+func (h Host) owner(inode string) (pid int, name string) {
 	links, _ := filepath.Glob(filepath.Join(h.Root, "proc/[0-9]*/fd/*"))
 	for _, link := range links {
 		target, err := os.Readlink(link)
-		if err != nil || target != fmt.Sprintf("socket:[%d]", inode) {
+		if err != nil || target != "socket:["+inode+"]" {
 			continue
 		}
 		dir := filepath.Dir(filepath.Dir(link))

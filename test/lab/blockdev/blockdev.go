@@ -115,7 +115,7 @@ func (d *Device) CutPower(random *rand.Rand) (err error) {
 		}
 	}
 	clear(d.flushed)
-	d.powered = nil
+	d.powered, d.dirty = nil, false
 	d.mu.Unlock()
 	return errors.Join(err, d.detach())
 }

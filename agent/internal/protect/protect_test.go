@@ -2,6 +2,7 @@ package protect
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"os"
 	"path"
@@ -56,6 +57,24 @@ func (s *site) refused(req control.RestoreRequest, words string) {
 }
 
 func edited(text string, pairs ...string) string { return strings.NewReplacer(pairs...).Replace(text) }
+
+// Goal: a guest that only migrates keeps its one saved configuration.
+func TestRecords_Migration(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 3812, true)
+		s.create(100, "shop")
+		time.Sleep(time.Minute)
+		text, err := os.ReadFile(filepath.Join(string(s.proxmox), confFile))
+		s.must(errors.Join(err, os.Remove(filepath.Join(string(s.proxmox), confFile))))
+		s.writeProxmox(edited(confFile, "node1", "node2"), string(text))
+		time.Sleep(time.Minute)
+		records, err := s.service(1).client.Volumes()[0].List(t.Context(), recordDir)
+		if s.must(err); len(records) != 1 {
+			t.Errorf("the guest has %d records", len(records))
+		}
+	})
+}
 
 // Goal: a destroyed guest comes back with the disks and the configuration that it had last, also if
 // that was changed a moment before. So does one that a backup has overwritten, which can be undone.

@@ -76,6 +76,10 @@ func (v guestVolume) saveConfigs(ctx context.Context, guests map[string]Guest, s
 		if len(was.Snapshots) == 0 && len(now.Snapshots) > volume.MaxIOBytes/4 { // they may have been too large to be saved
 			now.Snapshots = nil
 		}
+		if now.Config != nil && was.Config != nil { // a restore ignores the node, so a migration needs no record
+			now.Config = new(*now.Config)
+			now.Config.Node = was.Config.Node
+		}
 		if g.Config == nil || g.incomplete || g.Changing() || reflect.DeepEqual(now, was) {
 			continue
 		}

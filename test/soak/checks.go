@@ -219,13 +219,13 @@ func (s *soak) destroyEverything(ctx context.Context) error {
 	return s.awaitHealth(ctx)
 }
 
-// destroyGuest removes a guest's disks, and its configuration from all nodes of its site.
+// destroyGuest removes a guest's configuration from all nodes of its site, and then its disks.
 func (s *soak) destroyGuest(ctx context.Context, id int, site ...*lab.Node) (err error) {
-	for _, m := range s.images(site[0], id) {
-		err = errors.Join(err, s.commands(ctx, site[0], []string{"image", "rm", m.volume, m.path, "--yes"}))
-	}
 	for _, n := range site {
 		err = errors.Join(err, os.Remove(n.GuestFile(fmt.Sprint(id))))
+	}
+	for _, m := range s.images(site[0], id) {
+		err = errors.Join(err, s.commands(ctx, site[0], []string{"image", "rm", m.volume, m.path, "--yes"}))
 	}
 	return err
 }

@@ -98,22 +98,20 @@ func TestMerge_FinishesUnderWrites(t *testing.T) {
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
 	busy, idle := u.filledImage("busy", busyBytes), u.filledImage("idle", idleBytes)
-	plain, err := n1.Volume(u.ctx, "v")
-	u.must(err)
 	both := []string{"busy", "idle"}
 	u.must(n1.control.TakeSnapshot(u.ctx, "v", "s", both))
 	u.must(idle.Fill(u.ctx, idleBytes))
 
 	guest := Scattered(4096, 4, busyBytes)
 	guest.Count = 1000 // every extent has changed before the merge begins
-	_, err = busy.Write(u.ctx, guest)
+	_, err := busy.Write(u.ctx, guest)
 	u.must(err)
 	guest.Count, guest.PerSecond = 0, 600
 	stop := busy.Start(u.ctx, guest)
 	defer stop()
 
 	u.must(n1.control.DeleteSnapshot(u.ctx, "v", "s", both))
-	u.must(n1.AwaitMerged(u.ctx, "v", plain.UsedBytes))
+	u.must(n1.AwaitMerged(u.ctx, "v", busyBytes+idleBytes))
 	_, err = stop()
 	u.must(err)
 	u.says(n1, 0, "All replicas are the same", "verify", "v")

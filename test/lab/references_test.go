@@ -18,6 +18,16 @@ func TestReferences_BesideOlderRelease(t *testing.T) {
 	n3.binary = old
 	u.must(u.lab.Form(u.ctx))
 	u.must(u.lab.CreateVolume(u.ctx, "v"))
+	refusals := func() (count int) {
+		for _, n := range u.lab.Nodes {
+			connections, err1 := n.Events("connection-refused")
+			operations, err2 := n.Events("operation-refused")
+			u.must(errors.Join(err1, err2))
+			count += connections + operations
+		}
+		return count
+	}
+	whileJoining := refusals() // a new node can connect before the others have heard of it
 	u.must(u.lab.SetRate(u.ctx, "100mbit"))
 	const writes, writeBytes = 48, 256 << 10
 	write := func(random bool, nodes ...*Node) {
@@ -49,11 +59,7 @@ func TestReferences_BesideOlderRelease(t *testing.T) {
 	}
 	u.must(u.lab.SetRate(u.ctx, ""))
 	u.says(n1, 0, "All replicas are the same", "verify", "v")
-	for _, n := range u.lab.Nodes {
-		for _, event := range []string{"connection-refused", "operation-refused"} {
-			if count, err := n.Events(event); count > 0 || err != nil {
-				t.Errorf("%s has logged %s %d times: %v", n.Name, event, count, err)
-			}
-		}
+	if count := refusals() - whileJoining; count > 0 {
+		t.Errorf("the nodes have refused %d connections or operations", count)
 	}
 }

@@ -3,10 +3,10 @@ package cli
 import (
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/text"
@@ -19,7 +19,7 @@ func (c *cli) imageSnapshots() *cobra.Command {
 		Use:   "snapshots [VOLUME|GUEST [PATH]]",
 		Short: "List the snapshots of all images, or of a volume, a guest or an image",
 		Long: `Lists snapshots, the oldest first. USED is all the data of a snapshot, shared or not. With --held,
-HELD is the space that deleting it would free.
+HELD is the space that deleting it would free. PATH can follow only a volume.
 
 A snapshot survives the removal of its image, so an image that was removed by mistake can be cloned
 from it. Proxmox is the exception: when it removes a disk, it deletes all snapshots of that disk.
@@ -42,7 +42,7 @@ NUMBER is the field "file" in JSON.`,
 				return err
 			}
 			if guest != "" {
-				list = slices.DeleteFunc(list, func(s replica.Snapshot) bool { return !strings.HasPrefix(string(s.Path), "images/"+guest+"/") })
+				list = slices.DeleteFunc(list, func(s replica.Snapshot) bool { return protect.GuestOf(string(s.Path)) != guest })
 			}
 			return c.print(term.Show(list, snapshotTable))
 		},

@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/term"
 )
 
@@ -107,12 +107,12 @@ func subcommand(parent *cobra.Command, name string) *cobra.Command {
 // It then runs for each volume.
 const oneVolumeAtATime = "one-volume-at-a-time"
 
-// guestNumber matches the numbers that Proxmox gives its guests.
-var guestNumber = regexp.MustCompile(`^[1-9][0-9]{2,8}$`)
+// isGuest reports whether the arguments are only a guest's number.
+func isGuest(args []string) bool { return len(args) == 1 && protect.CheckGuest(args[0], false) == nil }
 
 // runOnVolumes runs a command once, or once for each volume that its arguments stand for.
 func (c *cli) runOnVolumes(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
-	takesGuest := len(args) == 1 && strings.Contains(cmd.Use, "VOLUME|GUEST") && guestNumber.MatchString(args[0])
+	takesGuest := strings.Contains(cmd.Use, "VOLUME|GUEST") && isGuest(args)
 	if !takesGuest && (len(args) > 0 || cmd.Annotations[oneVolumeAtATime] == "") {
 		return run(cmd, args)
 	}

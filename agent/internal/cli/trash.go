@@ -97,7 +97,6 @@ func (c *cli) orWholeGuest(cmd *cobra.Command) *cobra.Command {
 		f.Hidden = true
 		cmd.Flags().AddFlag(f)
 	})
-	isGuest := func(args []string) bool { return len(args) == 1 && guestNumber.MatchString(args[0]) }
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if isGuest(args) {
 			return nil

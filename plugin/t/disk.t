@@ -134,10 +134,8 @@ sub dies {
     return eval { $code->(); 1 } ? '' : $@;
 }
 
-SKIP: {
-    my $missing = Trinas::Qemu::missing();
-    skip("no $missing (make deps)", 1) if $missing;
-
+{
+    Trinas::Qemu::require_programs();
     my $scfg = scfg('trinas-disks' => 'nbd');
     my $path = put($scfg, $name, 1 << 20);
     $qemu = Trinas::Qemu->new($path, "vms/images/$name");

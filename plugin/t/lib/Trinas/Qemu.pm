@@ -12,10 +12,10 @@ use IO::Socket::UNIX;
 use JSON;
 use Time::HiRes qw(sleep);
 
-# missing names the program that is not installed; undef: all are.
-sub missing {
+# require_programs dies unless QEMU is installed, so that its tests are never skipped silently.
+sub require_programs {
     for my $program (qw(qemu-system-x86_64 qemu-nbd qemu-img)) {
-        return $program if !grep { -x "$_/$program" } split(/:/, $ENV{PATH});
+        die "$program is not installed: run make deps\n" if !grep { -x "$_/$program" } split(/:/, $ENV{PATH});
     }
     return;
 }

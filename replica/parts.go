@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"fmt"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/addresses"
@@ -87,7 +86,7 @@ func (n *Node) createReplicaParts() {
 	})
 	n.verifier = &verify.Verifier{Self: n.id, Host: verifyHost{n}, Net: n.net,
 		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
-		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: fmt.Errorf("%w here", ErrNoVolume)}
+		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: ErrNoReplica}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
 		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Pace: n.verifier.Pace, ReadFailed: n.readErrorsOf, DataDir: n.pools.Default()})
 }

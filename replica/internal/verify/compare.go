@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -37,9 +38,9 @@ func (p *pass) compare(ctx context.Context, members []uint64, op *volume.Op) (*c
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				away = p.failureOf(id, ": %v", err)
+				away = p.failureOf(id, err)
 			case d.Unsettled:
-				away = p.failureOf(id, " is catching up")
+				away = p.failureOf(id, errors.New("its replica is catching up"))
 			}
 			c.by[id] = d
 		})

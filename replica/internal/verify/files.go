@@ -73,7 +73,7 @@ func (p *pass) stepFiles(ctx context.Context, members, absent []uint64) error {
 			if a.err == nil {
 				p.keepFiles(a)
 			} else if slices.Contains(members, a.node) {
-				failed = p.failureOf(a.node, " has not checked its files: %v", a.err)
+				failed = p.failureOf(a.node, a.err)
 			}
 		case <-ctx.Done():
 			return errNotLeader

@@ -53,12 +53,27 @@ type nodeFailure struct {
 	text string
 }
 
-func (f *nodeFailure) Error() string { return errReplicaUnavailable.Error() + ": " + f.text }
+func (f *nodeFailure) Error() string { return f.text }
 func (f *nodeFailure) Unwrap() error { return errReplicaUnavailable }
 
-// failureOf returns a nodeFailure whose text is the node's name, followed by the formatted arguments.
-func (p *pass) failureOf(node uint64, format string, args ...any) error {
-	return &nodeFailure{node, "node " + p.vf.Host.NodeName(node) + fmt.Sprintf(format, args...)}
+// failureOf returns the nodeFailure of a node that has failed in a step.
+func (p *pass) failureOf(node uint64, err error) error {
+	return &nodeFailure{node, explainFailure(p.vf.Host.NodeName(node), err)}
+}
+
+// explainFailure says why a verification waits for a node. It leaves out the node's number and the
+// transport's details, which mean nothing to an admin.
+func explainFailure(name string, err error) string {
+	if errors.Is(err, transport.ErrNotConnected) || errors.Is(err, transport.ErrBroken) {
+		return fmt.Sprintf("node %s is unreachable", name)
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Sprintf("node %s does not answer", name)
+	}
+	if refusal, ok := errors.AsType[*transport.RemoteError](err); ok {
+		return fmt.Sprintf("node %s reports: %s", name, refusal.Text)
+	}
+	return fmt.Sprintf("node %s: %v", name, err)
 }
 
 // noteFailure is told of the error of a step that began at that time.
@@ -128,7 +143,7 @@ func (p *pass) whyUnavailable(ctx context.Context, id uint64) string {
 	}
 	name, r := p.vf.Host.NodeName(id), p.peer(id)
 	if !p.vf.Net.Connected(id) {
-		return fmt.Sprintf("node %s is unreachable", name)
+		return explainFailure(name, transport.ErrNotConnected)
 	}
 	connection := p.connection(id)
 	if r.answeredOn == connection && r.failingSince.IsZero() {
@@ -136,16 +151,11 @@ func (p *pass) whyUnavailable(ctx context.Context, id uint64) string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.vf.CallTimeout)
 	defer cancel()
-	_, err := p.vf.Net.Call(ctx, id, newCall(p.g.ID, callHello))
-	var remote *transport.RemoteError
-	switch {
-	case err == nil:
-		r.answeredOn = connection
-		return ""
-	case errors.As(err, &remote):
-		return fmt.Sprintf("the replica on node %s is not in service: %v", name, err)
+	if _, err := p.vf.Net.Call(ctx, id, newCall(p.g.ID, callHello)); err != nil {
+		return explainFailure(name, err)
 	}
-	return fmt.Sprintf("node %s does not answer", name)
+	r.answeredOn = connection
+	return ""
 }
 
 // cancelIfSilent calls cancel if a node freezes during a call that may take minutes. stop ends the watch.

@@ -42,7 +42,7 @@ var (
 	errNotLeader = errors.New("the leadership has ended") // the next leader continues
 	// errReplicaUnavailable means that a replica cannot provide its digest at an entry. The
 	// comparison is repeated at a later entry.
-	errReplicaUnavailable = errors.New("a replica cannot tell")
+	errReplicaUnavailable = errors.New("the replicas cannot be compared now")
 )
 
 func (vf *Verifier) newPass(g *Replica, v *group.View, from *progress) *pass {

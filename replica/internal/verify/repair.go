@@ -219,7 +219,7 @@ func (p *pass) repairTable(ctx context.Context, d *difference) error {
 	}
 	for _, id := range d.nodes {
 		if _, err := p.vf.Net.Call(ctx, id, newCall(p.g.ID, callTable)); err != nil && ctx.Err() == nil {
-			return p.failureOf(id, ": %v", err)
+			return p.failureOf(id, err)
 		}
 	}
 	return nil

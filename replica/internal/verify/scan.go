@@ -137,7 +137,7 @@ func (p *pass) scanOnAll(ctx context.Context, members []uint64, extents []volume
 			p.peer(id).lacksScanOn = p.connection(id)
 			return nil, errNoScan
 		case errs[i] != nil:
-			return nil, p.failureOf(id, ": %v", errs[i])
+			return nil, p.failureOf(id, errs[i])
 		}
 		done = min(done, len(byNode[i]))
 	}

@@ -16,9 +16,9 @@ const writeAccess = 0x04 | 0x08 | 0x10
 // allow decides whether the caller may do c.op on c.vol at all, and as whom. A node's own
 // loopback clients may do everything; others what the volume's rule for them says.
 //
-// Who has no rule gets ACCES, with a good handle too: the processes of a mount see an error, and
-// continue when the rule is back. After STALE a Linux client would never use the handle again, and
-// the mount would have to be created again. JUKEBOX would hide the refusal for ever.
+// A client without a rule gets ACCES, even with a valid handle. The processes on its mount then see an error,
+// and can continue once the rule is back. After STALE, a Linux client would never use the handle again, and
+// would have to remount. JUKEBOX would hide the refusal forever.
 func (c *call) allow(ctx context.Context) nfs.NFSStatus {
 	c.op.Cred, c.sole = credOf(&c.in.Cred), soleMount(&c.in.Cred)
 	client := c.in.Remote.Addr()

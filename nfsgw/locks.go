@@ -16,8 +16,9 @@ const (
 	maxLockCookieBytes = 512 // Linux's have 4
 )
 
-// handleLocks refuses TEST, LOCK, CANCEL and UNLOCK: no locks are kept. A Linux client that finds no lock manager asks
-// for it for ever, and the program that wants a lock hangs (seen with 6.1: flock, qemu-img create); so it hears ENOLCK.
+// handleLocks refuses TEST, LOCK, CANCEL and UNLOCK, because the gateway keeps no locks. The program that
+// wants a lock then gets ENOLCK. Without a lock manager it would hang, because a Linux client retries forever
+// (seen with 6.1: flock, qemu-img create).
 //
 // The node's own kernel needs a lock manager too while it has NFS mounts with locks from elsewhere: rpcbind then names that to
 // all, and it takes the place of ours when it starts (seen with 6.1). So rpcbind is only asked to take ours, which it does if it

@@ -53,7 +53,7 @@ func witnessMay(kind byte) bool {
 }
 
 func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, error) {
-	if err := n.env.RequireData(); err != nil { // two nodes without a log would ask each other for ever
+	if err := n.env.RequireData(); err != nil { // two nodes without a log would ask each other forever
 		return nil, err
 	}
 	var asked stateAsked

@@ -17,7 +17,7 @@ const (
 	clockError   = time.Minute
 )
 
-// clockSynced asks the kernel, whoever keeps its clock right (adjtimex(2), STA_UNSYNC).
+// clockSynced asks the kernel, so it works with any time service (adjtimex(2), STA_UNSYNC).
 func clockSynced() (bool, error) {
 	var t unix.Timex
 	if _, err := unix.Adjtimex(&t); err != nil {

@@ -25,7 +25,7 @@ func poolProbes(s Subject) (all []probe) {
 	}
 	for _, p := range s.Member.Pools {
 		all = append(all, probe{fileSystemCheck, func(ctx context.Context, s Subject, h Host) []Finding {
-			found := make(chan []Finding, 1) // a look that hangs in the kernel is left behind
+			found := make(chan []Finding, 1) // a check that hangs in the kernel is left behind
 			go func() { found <- checkPool(ctx, s, h, p) }()
 			select {
 			case all := <-found:

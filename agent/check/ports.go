@@ -53,7 +53,7 @@ func wantedPorts(s Subject) []wantedPort {
 	return out
 }
 
-// checkPorts names whoever listens where the agent has to.
+// checkPorts names any other process that listens on one of the agent's ports.
 func checkPorts(ctx context.Context, s Subject, h Host) []Finding {
 	open, err := h.listeners()
 	if err != nil {

@@ -24,8 +24,8 @@ type sigevent struct {
 	_      [48]byte
 }
 
-// stopSelf stops the process (SIGSTOP) for as long as given. A timer of the kernel's sends SIGCONT: it
-// needs no other process that could be gone. systemd's watchdog is the second who would end it.
+// stopSelf stops the process with SIGSTOP for d. A kernel timer sends SIGCONT, so that does not depend on
+// another process. If the timer fails, systemd's watchdog restarts the agent.
 func stopSelf(d time.Duration) error {
 	event := sigevent{signal: int32(syscall.SIGCONT)}
 	var timer int32
@@ -41,7 +41,7 @@ func stopSelf(d time.Duration) error {
 	if err := syscall.Kill(os.Getpid(), syscall.SIGSTOP); err != nil {
 		return fmt.Errorf("stop this process: %w", err)
 	}
-	// This thread may still run for a moment: the timer must not go before it has sent its signal.
+	// This thread may still run for a moment. The timer must not be deleted before it has sent its signal.
 	for left := d; left > 0; left = d - time.Since(began) {
 		time.Sleep(left)
 	}

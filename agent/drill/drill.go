@@ -20,26 +20,26 @@ import (
 	"trinas/agent/internal/ask"
 )
 
-// Topic is what an agent is asked under (replica.Node.Ask).
+// Topic is the topic of the requests to agents (replica.Node.Ask).
 const Topic = "drill"
 
 // topic is Topic with its types.
 const topic ask.Topic[request, answer] = Topic
 
-// Kind is what a drill does to a node.
+// Kind is the fault that a drill injects.
 type Kind string
 
 const (
-	Handover Kind = "handover"  // its volume's primary is handed to another node
-	Kill     Kind = "kill"      // its agent's process is killed (SIGKILL), and started again by systemd
-	Silence  Kind = "silence"   // its agent's process is stopped (SIGSTOP) for silenceTime: no answer, no refusal
-	SlowDisk Kind = "slow-disk" // the syncs of its log take a hundred times as long, for slowTime
+	Handover Kind = "handover"  // the volume's primary moves to another node
+	Kill     Kind = "kill"      // the agent is killed with SIGKILL, and systemd restarts it
+	Silence  Kind = "silence"   // the agent is stopped with SIGSTOP for silenceTime, so it neither answers nor refuses
+	SlowDisk Kind = "slow-disk" // the syncs of the log take a hundred times as long, for slowTime
 )
 
-// Kinds lists all.
+// Kinds lists all kinds.
 func Kinds() []Kind { return []Kind{Handover, Kill, Silence, SlowDisk} }
 
-// Check reports a kind that there is not.
+// Check returns an error for an unknown kind.
 func (k Kind) Check() error {
 	if slices.Contains(Kinds(), k) {
 		return nil
@@ -47,7 +47,7 @@ func (k Kind) Check() error {
 	return fmt.Errorf("there is no drill named %q: use one of %v", string(k), Kinds())
 }
 
-// Does says what it does to each node, in words.
+// Does describes the fault for the admin.
 func (k Kind) Does() string {
 	switch k {
 	case Handover:
@@ -63,87 +63,88 @@ func (k Kind) Does() string {
 }
 
 const (
-	silenceTime = 4 * time.Second // longer than any takeover: an election takes twice raft.election at most
+	silenceTime = 4 * time.Second // longer than any failover: an election takes at most twice raft.election
 	slowTime    = 10 * time.Second
 	slowFactor  = 100
-	slowMost    = time.Second // of one throttled write: log.stuck_after is 2 s at least
+	slowMost    = time.Second // the limit for one throttled write, because log.stuck_after is at least 2 s
 
-	// LeaseTime is how long an agent continues with a drill that nobody has asked it to continue with.
+	// LeaseTime is how long an agent continues a drill that is not renewed.
 	LeaseTime  = 30 * time.Second
 	renewEvery = 5 * time.Second
 
-	roundTimeout = 3 * time.Minute // of one strike, until all replicas are UpToDate again; a log counts as slow for 30 s
+	roundTimeout = 3 * time.Minute // from a fault until all replicas are UpToDate; a log counts as slow for 30 s
 	askTimeout   = 10 * time.Second
 	retryEvery   = 50 * time.Millisecond
-	lookEvery    = 20 * time.Millisecond
-	stayTime     = 2 * time.Second        // after which a primary that is still it has not been replaced
-	tailTime     = 250 * time.Millisecond // how long pauses are still looked for after all is well again
+	pollEvery    = 20 * time.Millisecond
+	stayTime     = 2 * time.Second        // a node that is still the primary after this time counts as not replaced
+	tailTime     = 250 * time.Millisecond // how long pauses are still measured after the recovery
 )
 
-// What an agent is asked to do.
+// The requests to an agent.
 const (
-	doHello  = "hello"  // who are you
+	doHello  = "hello"  // describe the agent
 	doBegin  = "begin"  // start a session and its probe
 	doRenew  = "renew"  // continue for another LeaseTime
-	doMark   = "mark"   // tell what the probe has seen since the last mark
-	doInject = "strike" // strike a node; answered at once
-	doRound  = "round"  // how far is that
-	doAct    = "act"    // do it to yourself
-	doStop   = "stop"   // stop the probe, tell what was acknowledged
-	doCheck  = "check"  // compare another node's file with what was acknowledged to it
+	doMark   = "mark"   // return the probe's measurements since the last mark
+	doInject = "strike" // inject a fault on a node; the reply does not wait for that
+	doRound  = "round"  // return the result of that fault
+	doAct    = "act"    // inject the fault on this node
+	doStop   = "stop"   // stop the probe, and return its acknowledged writes
+	doCheck  = "check"  // compare another node's file with that node's acknowledged writes
 	doEnd    = "end"    // remove everything
 )
 
-// request is what an agent is asked; which fields count follows Do. All but hello name the session.
+// request is a request to an agent. Do decides which fields apply. All requests except hello name the
+// session.
 type request struct {
 	Do      string  `json:"do"`
 	Session string  `json:"session,omitempty"`
 	Volume  string  `json:"volume,omitempty"`  // begin
 	Kind    Kind    `json:"kind,omitempty"`    // begin, strike, act
-	Number  int     `json:"number,omitempty"`  // strike, round: counts strikes from 1
+	Number  int     `json:"number,omitempty"`  // strike, round: the number of the fault, from 1
 	Victim  string  `json:"victim,omitempty"`  // strike
-	To      string  `json:"to,omitempty"`      // strike: handover goes there; slow-disk: the primary
-	Node    string  `json:"node,omitempty"`    // check: whose file
+	To      string  `json:"to,omitempty"`      // strike: the next primary for handover, and the primary for slow-disk
+	Node    string  `json:"node,omitempty"`    // check: the node that has written the file
 	Ledger  *Ledger `json:"ledger,omitempty"`  // check
-	Samples bool    `json:"samples,omitempty"` // mark: with latencies
+	Samples bool    `json:"samples,omitempty"` // mark: include the latencies
 }
 
-// answer is what it says. Refused: it was not done, and why; it is not to be asked again.
+// answer is an agent's reply. If Refused is set, it has the reason, and the request must not be repeated.
 type answer struct {
 	Refused    string  `json:"refused,omitempty"`
-	Boot       int64   `json:"boot,omitempty"`       // hello: another one after each start of the agent
-	Supervised bool    `json:"supervised,omitempty"` // hello: systemd starts it again
-	Slow       bool    `json:"slow,omitempty"`       // hello: its log's disk counts as slow
+	Boot       int64   `json:"boot,omitempty"`       // hello: it changes with each start of the agent
+	Supervised bool    `json:"supervised,omitempty"` // hello: systemd restarts the agent
+	Slow       bool    `json:"slow,omitempty"`       // hello: the disk of its log counts as slow
 	Window     *Window `json:"window,omitempty"`     // mark
 	Round      *Round  `json:"round,omitempty"`      // round: nil until it is over
 	Tally      *Tally  `json:"tally,omitempty"`      // stop
 	Losses     *Losses `json:"losses,omitempty"`     // check
 }
 
-// Round is one strike and what followed. Times are the striking node's.
+// Round describes one fault and the recovery from it. The node that injects the fault measures the times.
 type Round struct {
 	Number int       `json:"number"`
-	Error  string    `json:"error,omitempty"` // why it could not be done; the rest is then not to be used
+	Error  string    `json:"error,omitempty"` // why the round has failed; the other fields are then invalid
 	Victim string    `json:"victim"`
 	To     string    `json:"to"`   // the primary afterwards
-	Role   string    `json:"role"` // of the victim: "primary", or "secondary"
+	Role   string    `json:"role"` // the victim's role: "primary" or "secondary"
 	At     time.Time `json:"at"`
-	// Move is from the order until the first write after it that another primary has answered; 0 when
-	// none took over.
+	// Move is the time from the fault until another primary has acknowledged a write. It is 0 if none has
+	// taken over.
 	Move time.Duration `json:"move_ns"`
-	// UpToDate is from the order until all replicas were.
+	// UpToDate is the time from the fault until all replicas were UpToDate.
 	UpToDate time.Duration `json:"up_to_date_ns"`
-	// Windows is what each node's probe has seen in that time; for slow-disk while the throttle was on, and Before and After
-	// in times as long without.
+	// Windows has the measurements of each node's probe during that time. For slow-disk they cover the time
+	// with the throttle, and Before and After cover equal times without it.
 	Windows map[string]Window `json:"windows"`
 	Before  map[string]Window `json:"before,omitempty"`
 	After   map[string]Window `json:"after,omitempty"`
 }
 
-// Tally is what a probe has done in all.
+// Tally has the totals of a probe.
 type Tally struct {
 	Ledger Ledger `json:"ledger"`
-	Stale  int    `json:"stale"` // reads that gave something else than was written last
+	Stale  int    `json:"stale"` // reads that did not return the last write
 	Error  string `json:"error,omitempty"`
 }
 

@@ -10,7 +10,7 @@ import (
 	"trinas/replica"
 )
 
-// order has a strike carried out, once for each number.
+// order starts the injection of a fault, once for each number.
 func (h *Host) order(r *running, req request) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -18,7 +18,7 @@ func (h *Host) order(r *running, req request) error {
 	case h.closed:
 		return fmt.Errorf("the agent is stopping")
 	case req.Number == r.order:
-		return nil // asked again
+		return nil // a repeated request
 	case req.Victim == h.opt.Node.Name():
 		return refuse("node %s does not inject a fault on itself", req.Victim)
 	case r.order != 0 && r.round == nil:
@@ -57,14 +57,14 @@ func (h *Host) roundOf(r *running, number int) *Round {
 	return r.round
 }
 
-// inject is one strike, carried out by this node on another one.
+// inject is one fault, which this node injects on another one.
 type inject struct {
 	host  *Host
 	run   *running
 	req   request
 	round Round
-	nodes []string // whose probes take part
-	boot  int64    // of the victim's agent, before
+	nodes []string // those with a probe
+	boot  int64    // that of the victim's agent before the fault
 }
 
 func (s *inject) carryOut(ctx context.Context) error {
@@ -77,7 +77,7 @@ func (s *inject) carryOut(ctx context.Context) error {
 	if first == s.req.Victim {
 		s.round.Role = "primary"
 	}
-	// Again until nothing is missing at the moment of the strike: another loss would be one too many.
+	// Repeat this until the cluster is healthy at the moment of the fault. It might not survive a second one.
 	if err := s.poll(ctx, func() error { return s.prepare(ctx, first) }); err != nil {
 		return err
 	}
@@ -96,12 +96,12 @@ func (s *inject) carryOut(ctx context.Context) error {
 	return s.move(ctx)
 }
 
-// prepare makes a node the primary, and reports what is missing then.
+// prepare makes a node the primary. It returns an error unless the cluster is then ready for a fault.
 func (s *inject) prepare(ctx context.Context, first string) error {
 	if err := s.ready(ctx); err != nil {
 		return err
 	}
-	if err := s.noneSlow(ctx); err != nil { // one whose log is slow does not take over: the strike would measure that
+	if err := s.noneSlow(ctx); err != nil { // a node with a slow log does not take over, which would distort the result
 		return err
 	}
 	if err := s.host.opt.Node.Transfer(ctx, s.run.Volume, first); err != nil {
@@ -112,7 +112,7 @@ func (s *inject) prepare(ctx context.Context, first string) error {
 	if _, err := s.run.probe.await(soon, func(w written) bool { return w.primary == first }); err != nil {
 		return fmt.Errorf("wait until %s is primary: %w", first, err)
 	}
-	if err := pause(ctx, tailTime); err != nil { // what that move cost is not the strike's
+	if err := pause(ctx, tailTime); err != nil { // so that the pause of this handover is not counted for the fault
 		return err
 	}
 	if p, _ := s.host.opt.Node.Primary(s.run.Volume); p != first {
@@ -121,7 +121,7 @@ func (s *inject) prepare(ctx context.Context, first string) error {
 	return s.ready(ctx)
 }
 
-// noneSlow reports a node whose log's disk counts as slow.
+// noneSlow returns an error if the disk of any node's log counts as slow.
 func (s *inject) noneSlow(ctx context.Context) error {
 	for _, node := range s.nodes {
 		hello, err := s.askOnce(ctx, node, request{Do: doHello})
@@ -135,7 +135,7 @@ func (s *inject) noneSlow(ctx context.Context) error {
 	return nil
 }
 
-// move strikes and waits for another primary, then for all replicas.
+// move injects the fault. It waits for another primary, and then for all replicas.
 func (s *inject) move(ctx context.Context) error {
 	victim := s.req.Victim
 	done := make(chan error, 1)
@@ -145,10 +145,10 @@ func (s *inject) move(ctx context.Context) error {
 			done <- s.host.opt.Node.Transfer(ctx, s.run.Volume, s.req.To)
 			return
 		}
-		_, err := s.askOnce(ctx, victim, request{Do: doAct, Kind: s.run.Kind}) // of a kill nobody answers
+		_, err := s.askOnce(ctx, victim, request{Do: doAct, Kind: s.run.Kind}) // a killed agent does not answer
 		done <- err
 	}()
-	// One that is back before another has taken over may stay primary.
+	// A node that returns before another has taken over may stay the primary.
 	watch, enough := context.WithCancel(ctx)
 	defer enough()
 	acted := make(chan error, 1)
@@ -180,14 +180,14 @@ func (s *inject) move(ctx context.Context) error {
 		return err
 	}
 	s.round.UpToDate = time.Since(s.round.At)
-	if err := pause(ctx, tailTime); err != nil { // pauses that are not over yet
+	if err := pause(ctx, tailTime); err != nil { // some pauses may not be over yet
 		return err
 	}
 	s.round.Windows, err = s.marks(ctx, false)
 	return err
 }
 
-// returned waits until the victim's agent has been started again.
+// returned waits until the victim's agent has restarted.
 func (s *inject) returned(ctx context.Context) error {
 	return s.poll(ctx, func() error {
 		hello, err := s.askOnce(ctx, s.req.Victim, request{Do: doHello})
@@ -198,8 +198,8 @@ func (s *inject) returned(ctx context.Context) error {
 	})
 }
 
-// slow measures for slowTime without, then for as long with a throttle on the victim, then, when all is well and no log counts
-// as slow any more, for as long without.
+// slow measures three periods of slowTime: before a throttle on the victim, with it, and after it. The last
+// one begins when the cluster has recovered, and no log counts as slow.
 func (s *inject) slow(ctx context.Context, primary string) (err error) {
 	if err := pause(ctx, slowTime); err != nil {
 		return err
@@ -226,7 +226,7 @@ func (s *inject) slow(ctx context.Context, primary string) (err error) {
 	if err := s.poll(ctx, func() error { return s.noneSlow(ctx) }); err != nil {
 		return err
 	}
-	if _, err := s.marks(ctx, false); err != nil { // what was meanwhile is of neither
+	if _, err := s.marks(ctx, false); err != nil { // the time of the recovery belongs to no period
 		return err
 	}
 	if err := pause(ctx, slowTime); err != nil {
@@ -236,19 +236,19 @@ func (s *inject) slow(ctx context.Context, primary string) (err error) {
 	return err
 }
 
-// settled waits until nothing is missing.
+// settled waits until ready succeeds.
 func (s *inject) settled(ctx context.Context) error {
 	return s.poll(ctx, func() error { return s.ready(ctx) })
 }
 
-// ready reports what is missing: a replica that is not UpToDate, a node that is not connected.
+// ready returns an error if a replica is not UpToDate, or a node is not connected.
 func (s *inject) ready(ctx context.Context) error {
 	st := s.host.opt.Node.Status(ctx)
 	s.nodes = probing(st)
 	return Ready(st, s.run.Volume)
 }
 
-// Ready reports why no node may be struck now: nil, or what is missing.
+// Ready returns the reason why no fault may be injected now, or nil.
 func Ready(st replica.Status, volume string) error {
 	for _, n := range st.Nodes {
 		if !n.Connected || n.Joining || n.Leaving {
@@ -273,7 +273,7 @@ func Ready(st replica.Status, volume string) error {
 	return nil
 }
 
-// marks collects what all probes have seen since the last marks.
+// marks collects the measurements of all probes since the last call.
 func (s *inject) marks(ctx context.Context, samples bool) (map[string]Window, error) {
 	out := map[string]Window{}
 	for _, node := range s.nodes {
@@ -302,9 +302,9 @@ func add(a, b Window) Window {
 }
 
 // poll calls f until it returns nil, a refusal, or ctx ends.
-func (s *inject) poll(ctx context.Context, f func() error) error { return poll(ctx, lookEvery, f) }
+func (s *inject) poll(ctx context.Context, f func() error) error { return poll(ctx, pollEvery, f) }
 
-// ask asks until there is an answer.
+// ask repeats a request until it is answered.
 func (s *inject) ask(ctx context.Context, node string, req request) (a answer, err error) {
 	err = s.poll(ctx, func() error {
 		a, err = s.askOnce(ctx, node, req)

@@ -14,12 +14,12 @@ import (
 
 const (
 	retryInterval = 20 * time.Millisecond // between two attempts while the gateway does not serve
-	callTimeout   = 20 * time.Second      // an attempt without an answer for so long is made again
+	callTimeout   = 20 * time.Second      // an attempt is repeated after this time without a reply
 )
 
-// File is one file of a volume, reached by NFS through a node's gateway. It is as patient as a
-// hard mount: a call is made again, over a new connection where need be, until it is answered or
-// its ctx ends. For one goroutine at a time.
+// File is a file of a volume, accessed over NFS through a node's gateway. Like a hard mount, it repeats each
+// call until that is answered or its ctx ends, and reconnects if necessary. It is not safe for concurrent
+// use.
 type File struct {
 	dial         Dial
 	through      string
@@ -33,8 +33,8 @@ type File struct {
 // Dial connects to a gateway.
 type Dial func(ctx context.Context) (*nfs3.Client, error)
 
-// NewFile names a file in a volume's root directory, "" for that directory, reached through the gateway of a node (through,
-// for messages). create: it is made when it is not there. Nothing happens before the first call.
+// NewFile returns a file in a volume's root directory, or that directory if name is "". through names the
+// gateway's node in messages. With create, a missing file is created. It connects at the first call.
 func NewFile(dial Dial, through, volume, name string, create bool) *File {
 	return &File{dial: dial, through: through, volume: volume, name: name, create: create}
 }
@@ -69,7 +69,7 @@ func (f *File) Attr(ctx context.Context) (attr nfs3.Attr, err error) {
 	return attr, err
 }
 
-// Remove removes the file. One that is not there is no error.
+// Remove removes the file. A missing file is no error.
 func (f *File) Remove(ctx context.Context) error {
 	err := f.Patiently(ctx, "remove", func(ctx context.Context, c *nfs3.Client, handle []byte) error {
 		root, err := c.Mnt(ctx, "/"+f.volume)
@@ -84,7 +84,7 @@ func (f *File) Remove(ctx context.Context) error {
 	return err
 }
 
-// Close ends the connection. The next call makes a new one.
+// Close closes the connection. The next call opens a new one.
 func (f *File) Close() {
 	if f.client != nil {
 		_ = f.client.Close()
@@ -92,8 +92,8 @@ func (f *File) Close() {
 	}
 }
 
-// Patiently calls call, with a client of the gateway and the file's handle, until the server has answered
-// it. verb is for messages.
+// Patiently repeats call, with a client of the gateway and the file's handle, until the server has answered
+// it. verb names the operation in errors.
 func (f *File) Patiently(ctx context.Context, verb string, call func(ctx context.Context, c *nfs3.Client, handle []byte) error) error {
 	for {
 		err := f.attempt(ctx, call)
@@ -123,7 +123,7 @@ func (f *File) attempt(ctx context.Context, call func(context.Context, *nfs3.Cli
 	}
 	err := call(ctx, f.client, f.handle)
 	if status := (*nfs3.StatusError)(nil); err != nil && !errors.As(err, &status) {
-		f.Close() // whatever comes next needs a new connection
+		f.Close() // the next attempt needs a new connection
 	}
 	return err
 }
@@ -145,8 +145,7 @@ func (f *File) connect(ctx context.Context) (err error) {
 	return err
 }
 
-// final reports whether an error is the server's last word: one that it did not say to come back
-// with.
+// final reports whether an error is a reply of the server that does not ask for a retry.
 func final(err error) bool {
 	var status *nfs3.StatusError
 	var reply *rpc.ReplyError
@@ -159,7 +158,7 @@ func final(err error) bool {
 	return false
 }
 
-// IsStatus reports whether an error is the NFS status given.
+// IsStatus reports whether an error is the given NFS status.
 func IsStatus(err error, status nfs.NFSStatus) bool {
 	var e *nfs3.StatusError
 	return errors.As(err, &e) && e.Status == status

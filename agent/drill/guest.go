@@ -17,43 +17,43 @@ import (
 )
 
 const (
-	guestLook    = 200 * time.Millisecond // between two looks where a guest is
+	guestPoll    = 200 * time.Millisecond // between two checks of a guest's node
 	guestTimeout = 5 * time.Minute        // of one move
 	pingEvery    = 100 * time.Millisecond
 )
 
-// Guest is a guest of Proxmox that is pinged during a drill, and in a handover drill moves with the
-// primary: by live migration (qm migrate), or stopped and started by Proxmox HA. It uses the programs of
-// Proxmox and fping, or ping where fping is not installed. For one drill.
+// Guest is a guest of Proxmox that is pinged during a drill. In a handover drill it moves with the primary,
+// either by live migration (qm migrate), or by a stop and a start through Proxmox HA. It needs Proxmox's
+// programs, and fping or ping. A Guest serves for one drill.
 type Guest struct {
 	ID      int
-	Address string // "": what the guest agent says
+	Address string // "": ask the guest agent
 	HA      bool   // ha-manager relocate instead of a live migration
 
 	stop  context.CancelFunc
 	ended chan struct{}
 
-	mu     sync.Mutex // guards below
+	mu     sync.Mutex // guards the fields below
 	report GuestReport
 	window Window
 	last   time.Time
-	err    error // of the pings
+	err    error // why the pings have failed
 }
 
-// GuestReport is what was seen of a guest.
+// GuestReport has the measurements of a guest.
 type GuestReport struct {
 	ID      int         `json:"vmid"`
 	Address string      `json:"address"`
-	Pings   Window      `json:"pings"` // answers, and pauses between them; one is sent every 100 ms
+	Pings   Window      `json:"pings"` // the replies, and the pauses between them; a ping is sent every 100 ms
 	Moves   []GuestMove `json:"moves"`
 }
 
-// GuestMove is one move from the order until it ran on the other node and answered.
+// GuestMove is one move of a guest, from the command until the guest answers on the other node.
 type GuestMove struct {
 	From    string        `json:"from"`
 	To      string        `json:"to"`
 	Took    time.Duration `json:"took_ns"`
-	Longest time.Duration `json:"longest_ns"` // without an answer to a ping
+	Longest time.Duration `json:"longest_ns"` // the longest time without a reply to a ping
 }
 
 // Start begins to ping, until Stop.
@@ -98,7 +98,7 @@ func (g *Guest) Start(ctx context.Context) error {
 	return nil
 }
 
-// Stop ends the pings and returns what was seen.
+// Stop ends the pings, and returns the measurements.
 func (g *Guest) Stop() (*GuestReport, error) {
 	g.stop()
 	<-g.ended
@@ -160,7 +160,7 @@ func (g *Guest) Follow(ctx context.Context, to string) error {
 		}
 		return err
 	}
-	if err := poll(ctx, guestLook, arrived); err != nil {
+	if err := poll(ctx, guestPoll, arrived); err != nil {
 		return err
 	}
 	there := time.Now()
@@ -179,7 +179,7 @@ func (g *Guest) Follow(ctx context.Context, to string) error {
 	return err
 }
 
-// node is where the guest runs.
+// node returns the node on which the guest runs.
 func (g *Guest) node(ctx context.Context) (string, error) {
 	out, err := run(ctx, "", "pvesh", "get", "/cluster/resources", "--type", "vm", "--output-format", "json")
 	if err != nil {
@@ -204,7 +204,7 @@ func (g *Guest) node(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("there is no guest %d", g.ID)
 }
 
-// ask asks the guest agent for an address: the first that is not its loopback's.
+// ask returns the first address that the guest agent reports, except for loopback addresses.
 func (g *Guest) ask(ctx context.Context) (string, error) {
 	node, err := g.node(ctx)
 	if err != nil {
@@ -232,7 +232,8 @@ func (g *Guest) ask(ctx context.Context) (string, error) {
 	return "", errors.New("the guest agent names none")
 }
 
-// run runs a program of Proxmox on a node ("": this one); on another one by ssh, as Proxmox's own tools do.
+// run runs a program of Proxmox on a node, or on this one if node is "". Like Proxmox's own tools, it reaches
+// other nodes with ssh.
 func run(ctx context.Context, node, name string, args ...string) ([]byte, error) {
 	host, err := os.Hostname()
 	if err != nil {

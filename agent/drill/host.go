@@ -14,7 +14,7 @@ import (
 	"trinas/replica"
 )
 
-// Cluster is what a drill asks of its node. *replica.Node is one.
+// Cluster is the part of *replica.Node that a drill uses.
 type Cluster interface {
 	Name() string
 	Status(ctx context.Context) replica.Status
@@ -24,14 +24,14 @@ type Cluster interface {
 	Ask(ctx context.Context, node, topic string, body []byte) ([]byte, error)
 }
 
-// HostOptions say what an agent's part in drills works with.
+// HostOptions configures a Host.
 type HostOptions struct {
 	Node       Cluster
-	Gateway    Dial   // this node's own
+	Gateway    Dial   // this node's gateway
 	Dir        string // the data directory
 	Throttle   *Throttle
-	Lease      time.Duration // how long a session continues that nobody renews: LeaseTime
-	Supervised bool          // whoever started the agent starts it again when it is killed
+	Lease      time.Duration // how long a session lasts without renewal: LeaseTime
+	Supervised bool          // the agent is restarted after it was killed
 	Log        *slog.Logger
 }
 
@@ -44,7 +44,7 @@ type Host struct {
 
 	inDrill atomic.Bool // now is not nil
 
-	mu     sync.Mutex // guards below
+	mu     sync.Mutex // guards the fields below
 	closed bool
 	now    *running // nil: no session
 }
@@ -55,12 +55,12 @@ type running struct {
 	state *state
 	until time.Time
 	probe *probe
-	round *Round // the strike that was ordered last, when it is over
-	order int    // its number
+	round *Round // the result of the last fault, once that is over
+	order int    // that fault's number
 	over  chan struct{}
 }
 
-// NewHost returns the agent's part, and continues with the session that a killed agent had.
+// NewHost returns a Host. If the agent was killed during a session, the Host continues that.
 func NewHost(opt HostOptions) *Host {
 	h := &Host{opt: opt, boot: time.Now().UnixNano(), quit: make(chan struct{})}
 	if st, s, acknowledged, last, until, err := openState(h.statePath()); err != nil {
@@ -76,8 +76,8 @@ func (h *Host) InDrill() bool { return h.inDrill.Load() }
 
 func (h *Host) statePath() string { return filepath.Join(h.opt.Dir, StateName) }
 
-// Close ends the probe and what else runs. What a session has left stays, as after a kill: the next
-// start of the agent continues with it, or removes it. May be called twice.
+// Close stops the probe and the other goroutines. Like a kill, it leaves the session's files, so the next
+// start of the agent continues the session or removes them. It may be called twice.
 func (h *Host) Close() {
 	h.mu.Lock()
 	r := h.now
@@ -92,7 +92,7 @@ func (h *Host) Close() {
 	h.running.Wait()
 }
 
-// start begins a session whose state has been made; mu is held or nobody else knows h.
+// start begins a session whose state file exists. The caller holds mu, or has not shared h yet.
 func (h *Host) start(s session, st *state, acknowledged uint64, last, until time.Time) {
 	r := &running{session: s, state: st, until: until, over: make(chan struct{})}
 	file := NewFile(h.opt.Gateway, h.opt.Node.Name(), s.Volume, fileName(h.opt.Node.Name()), true)
@@ -106,7 +106,7 @@ func (h *Host) start(s session, st *state, acknowledged uint64, last, until time
 	h.running.Go(func() { h.expire(r) })
 }
 
-// expire ends a session that nobody renews.
+// expire ends a session once its lease has run out.
 func (h *Host) expire(r *running) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -133,7 +133,7 @@ func (h *Host) expire(r *running) {
 	}
 }
 
-// end removes everything of a session.
+// end stops a session, and removes its files.
 func (h *Host) end(ctx context.Context, r *running) error {
 	r.probe.close()
 	h.opt.Throttle.Slow(time.Time{})
@@ -169,7 +169,7 @@ func (h *Host) answerOrRefuse(ctx context.Context, from string, req request) (an
 	return a, err
 }
 
-// errRefused is what is not to be asked again.
+// errRefused marks a request that must not be repeated.
 var errRefused = errors.New("refused")
 
 type refusal string
@@ -241,7 +241,7 @@ func (h *Host) begin(from string, req request) error {
 	case h.closed:
 		return errors.New("the agent is stopping")
 	case h.now != nil && h.now.ID == req.Session:
-		return nil // asked again
+		return nil // a repeated request
 	case h.now != nil:
 		return refuse("a drill of volume %s, started from %s, is running on %s: only one can run at a time; it ends automatically %s after its command has exited",
 			h.now.Volume, h.now.By, h.opt.Node.Name(), h.opt.Lease)
@@ -264,7 +264,7 @@ func (h *Host) renew(r *running) {
 	r.state.renew(r.until)
 }
 
-// act does to this node what the drill is about.
+// act injects the drill's fault on this node.
 func (h *Host) act(r *running, kind Kind) error {
 	if kind != r.Kind {
 		return refuse("node %s: this drill is %s, not %s", h.opt.Node.Name(), r.Kind, kind)
@@ -294,7 +294,7 @@ func (h *Host) check(ctx context.Context, r *running, req request) (answer, erro
 	return answer{Losses: &found}, err
 }
 
-// CheckFile compares a whole file with what was acknowledged. Not while it is written to.
+// CheckFile compares a whole file with the acknowledged writes. The file must not be written meanwhile.
 func CheckFile(ctx context.Context, file *File, ledger Ledger, blockBytes int) (Losses, error) {
 	perRead, size := uint64(max(1, nfs3.MaxIOBytes/blockBytes)), uint64(blockBytes)
 	var found Losses

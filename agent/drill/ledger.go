@@ -9,7 +9,7 @@ import (
 
 const blockMagic = 0x7472696e61730001
 
-// EncodeBlock fills b, whose length is a multiple of 8, at least 32:
+// EncodeBlock fills b, whose length must be a multiple of 8, and at least 32:
 //
 //	| magic 8 | slot 8 | sequence 8 | noise made from the sequence | 4 zeros | crc32c 4 over all before it |
 func EncodeBlock(b []byte, slot, sequence uint64) {
@@ -24,12 +24,12 @@ func EncodeBlock(b []byte, slot, sequence uint64) {
 	binary.LittleEndian.PutUint32(b[len(b)-4:], checksum(b))
 }
 
-// checksum is over all of a block but its last 4 bytes.
+// checksum covers a block except for its last 4 bytes.
 func checksum(b []byte) uint32 {
 	return crc32.Checksum(b[:len(b)-4], crc32.MakeTable(crc32.Castagnoli))
 }
 
-// DecodeBlock returns what a block says it is; ok is false when it is not whole.
+// DecodeBlock returns a block's slot and sequence number. ok is false if the block is damaged.
 func DecodeBlock(b []byte) (slot, sequence uint64, ok bool) {
 	if len(b) < 32 || binary.LittleEndian.Uint64(b) != blockMagic || binary.LittleEndian.Uint32(b[len(b)-4:]) != checksum(b) {
 		return 0, 0, false
@@ -37,16 +37,16 @@ func DecodeBlock(b []byte) (slot, sequence uint64, ok bool) {
 	return binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:]), true
 }
 
-// Ledger remembers what was written to a file of numbered slots, and what of it was acknowledged.
-// Sequence numbers count from 1. Each slot is written in turn, round and round.
+// Ledger records the writes to a file of numbered slots, and which of them were acknowledged. Sequence
+// numbers count from 1. The slots are written in turn, as a ring.
 type Ledger struct {
 	Slots        uint64 `json:"slots"`
 	Begun        uint64 `json:"begun"`        // the highest sequence that may have reached the file
 	Acknowledged uint64 `json:"acknowledged"` // every sequence up to here was acknowledged
 }
 
-// Next is the block to write after all those acknowledged. It may be asked for again, to write
-// it again, until Acknowledge.
+// Next returns the block that follows the acknowledged ones. Until Acknowledge it returns the same block, so
+// that a write can be repeated.
 func (l *Ledger) Next() (slot, sequence uint64) {
 	l.Begun = l.Acknowledged + 1
 	return (l.Begun - 1) % l.Slots, l.Begun
@@ -55,7 +55,7 @@ func (l *Ledger) Next() (slot, sequence uint64) {
 // Acknowledge notes that the block of the last Next is durable.
 func (l *Ledger) Acknowledge() { l.Acknowledged = l.Begun }
 
-// Expect is the newest sequence that was acknowledged for a slot, 0 when none was.
+// Expect returns the newest acknowledged sequence number of a slot, or 0 if there is none.
 func (l *Ledger) Expect(slot uint64) uint64 {
 	if l.Acknowledged < slot+1 {
 		return 0
@@ -63,11 +63,11 @@ func (l *Ledger) Expect(slot uint64) uint64 {
 	return slot + 1 + (l.Acknowledged-slot-1)/l.Slots*l.Slots
 }
 
-// Losses is what checks of files have found.
+// Losses has the findings of the checks of files.
 type Losses struct {
-	Lost    int    `json:"lost"`            // slots that hold less than was acknowledged
-	Damaged int    `json:"damaged"`         // slots that hold what was never written there
-	First   string `json:"first,omitempty"` // what is wrong with the first of them
+	Lost    int    `json:"lost"`            // slots that lack an acknowledged write
+	Damaged int    `json:"damaged"`         // slots with data that was never written there
+	First   string `json:"first,omitempty"` // describes the first of them
 }
 
 // Check compares one slot's bytes with the ledger. A slot may hold the one write that was begun
@@ -94,7 +94,7 @@ func (l *Ledger) Check(slot uint64, b []byte, found *Losses) {
 	}
 }
 
-// blank reports whether b reads as never written: nothing, or zeros.
+// blank reports whether b is empty or all zeros, like a slot that was never written.
 func blank(b []byte) bool {
 	for _, x := range b {
 		if x != 0 {
@@ -104,8 +104,8 @@ func blank(b []byte) bool {
 	return true
 }
 
-// Shows checks what a read of a slot has shown that began when least was the newest acknowledged
-// write there: that or a newer one, up to the one begun last.
+// Shows checks the result of a read of a slot. least is the slot's newest acknowledged write at the start of
+// the read. The result must be that write or a later one that has begun.
 func (l *Ledger) Shows(slot, least uint64, b []byte) error {
 	gotSlot, got, ok := DecodeBlock(b)
 	switch {

@@ -9,17 +9,17 @@ import (
 
 const (
 	blockBytes = 4096                 // of one write and read
-	probeSlots = 256                  // of blockBytes, written round and round
-	probePause = 2 * time.Millisecond // between a read and the next write: a probe must not load what it measures
+	probeSlots = 256                  // blocks, which are written as a ring
+	probePause = 2 * time.Millisecond // between a read and the next write, so that a probe adds little load
 )
 
-// written is an acknowledged write, for those who watch.
+// written describes an acknowledged write for await.
 type written struct {
 	at      time.Time
 	primary string // as this node knows it
 }
 
-// probe writes and reads one file all the time and notes when it was answered.
+// probe continuously writes and reads one file, and records the times of the replies.
 type probe struct {
 	file    *File
 	state   *state
@@ -28,16 +28,16 @@ type probe struct {
 	stop  context.CancelFunc
 	ended chan struct{}
 
-	mu     sync.Mutex // guards below
+	mu     sync.Mutex // guards the fields below
 	ledger Ledger
 	window Window
-	last   time.Time // of the last answer
+	last   time.Time // the time of the last reply
 	stale  int
 	err    error
-	watch  chan written // nil: nobody watches
+	watch  chan written // nil unless await is waiting
 }
 
-// startProbe continues after what was acknowledged up to last; both zero for a new probe.
+// startProbe continues after the write acknowledged, whose reply came at last. Both are zero for a new probe.
 func startProbe(file *File, st *state, primary func() string, acknowledged uint64, last time.Time) *probe {
 	ctx, stop := context.WithCancel(context.Background())
 	p := &probe{file: file, state: st, primary: primary, stop: stop, ended: make(chan struct{}), last: last}
@@ -50,7 +50,7 @@ func startProbe(file *File, st *state, primary func() string, acknowledged uint6
 	return p
 }
 
-// close ends the probe; may be called twice.
+// close stops the probe. It may be called twice.
 func (p *probe) close() {
 	p.stop()
 	<-p.ended
@@ -113,11 +113,11 @@ func (p *probe) wrote(now, began time.Time) {
 	p.answered(now)
 	select {
 	case p.watch <- written{now, p.primary()}:
-	default: // nobody watches, or a watcher that has not taken the one before
+	default: // await is not waiting, or has not received the previous write yet
 	}
 }
 
-// answered notes an answer; mu is held.
+// answered records a reply. The caller holds mu.
 func (p *probe) answered(now time.Time) {
 	if !p.last.IsZero() {
 		p.window.gap(now.Sub(p.last))
@@ -126,14 +126,15 @@ func (p *probe) answered(now time.Time) {
 	p.last = now
 }
 
-// mark returns what was seen since the last mark and begins again.
+// mark returns the measurements since the last mark, and starts a new window.
 func (p *probe) mark(samples bool) Window {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w := p.window
 	p.window = Window{}
 	if !p.last.IsZero() {
-		// Not over yet: it will count whole when it ends, but a window that ends inside of it has it too.
+		// This pause is not over yet. It counts in full when it ends, and its part so far also counts in this
+		// window.
 		w.gap(time.Since(p.last))
 	}
 	if !samples {
@@ -142,7 +143,7 @@ func (p *probe) mark(samples bool) Window {
 	return w
 }
 
-// await returns the first write acknowledged after the call that is as wanted.
+// await returns the first write that is acknowledged after the call, and that wanted accepts.
 func (p *probe) await(ctx context.Context, wanted func(written) bool) (written, error) {
 	watch := make(chan written, 64)
 	p.mu.Lock()
@@ -167,7 +168,7 @@ func (p *probe) await(ctx context.Context, wanted func(written) bool) (written, 
 	}
 }
 
-// failure is why the probe has ended by itself, nil while it has not.
+// failure returns the error that has stopped the probe, or nil.
 func (p *probe) failure() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -10,13 +10,13 @@ import (
 	"trinas/agent/internal/term"
 )
 
-// published are the times to move of the published set-up with DRBD 8 (its table 3), by transition in
-// the order in which it has them: a guest's live migration, averages of three rounds.
+// published returns the times of a guest's live migration in the published set-up with DRBD 8 (its table 3).
+// They are averages of three rounds, one for each transition, in that table's order.
 func published() []time.Duration {
 	return []time.Duration{9700 * time.Millisecond, 3700 * time.Millisecond, 3 * time.Second}
 }
 
-// Report is what a drill has found.
+// Report has the results of a drill.
 type Report struct {
 	Volume string    `json:"volume"`
 	Kind   Kind      `json:"kind"`
@@ -26,21 +26,21 @@ type Report struct {
 	Ended  time.Time `json:"ended"`
 
 	Strikes    []Round            `json:"strikes"`                // without the latencies
-	Slow       []Speed            `json:"slow,omitempty"`         // by strike
-	SlowByRole []Speed            `json:"slow_by_role,omitempty"` // of all strikes together, by the victim's role
-	byRole     map[string]*phases // their writes
+	Slow       []Speed            `json:"slow,omitempty"`         // for each fault
+	SlowByRole []Speed            `json:"slow_by_role,omitempty"` // for all faults together, by the victim's role
+	byRole     map[string]*phases // the latencies behind SlowByRole
 
 	Acknowledged uint64   `json:"acknowledged"` // writes
-	Lost         int      `json:"lost"`         // blocks that hold less than was acknowledged
-	Damaged      int      `json:"damaged"`      // blocks that hold what was never written there
-	Stale        int      `json:"stale"`        // reads that gave something else than was written last
+	Lost         int      `json:"lost"`         // blocks that lack an acknowledged write
+	Damaged      int      `json:"damaged"`      // blocks with data that was never written there
+	Stale        int      `json:"stale"`        // reads that did not return the last write
 	First        []string `json:"first,omitempty"`
 	Checked      int      `json:"checked"` // nodes whose writes were compared
 
 	Guest *GuestReport `json:"guest,omitempty"`
 }
 
-// add takes a strike in; of latencies only what they come to.
+// add adds a round. It keeps only the statistics of its latencies.
 func (r *Report) add(round Round) {
 	if r.Kind == SlowDisk {
 		r.addSpeed(&round)
@@ -54,8 +54,8 @@ func (r *Report) add(round Round) {
 	r.Strikes = append(r.Strikes, round)
 }
 
-// Verdict is nil when everything was checked and nothing was lost. Times are told, not judged: they
-// depend on the machines.
+// Verdict returns nil if all writes were checked, and none was lost. It does not judge the times, because
+// they depend on the machines.
 func (r *Report) Verdict() error {
 	switch {
 	case r.Lost+r.Damaged > 0:
@@ -70,13 +70,13 @@ func (r *Report) Verdict() error {
 	return nil
 }
 
-// Move is the times to move of one transition.
+// Move has the failover times of one transition from one primary to another.
 type Move struct {
 	From, To string
-	Took     []time.Duration // in the order of the strikes
+	Took     []time.Duration // in the order of the faults
 }
 
-// Moves are the times by transition, in order of the nodes.
+// Moves returns the times by transition, in the order of the nodes.
 func (r *Report) Moves() []Move {
 	var out []Move
 	for _, s := range r.Strikes {
@@ -94,8 +94,8 @@ func (r *Report) Moves() []Move {
 	return out
 }
 
-// OthersLongest is, for each strike, the longest pause in I/O on any node but the one that was struck.
-// For handover and slow-disk no node is down: all count.
+// OthersLongest returns, for each fault, the longest I/O pause on any node except the victim. For handover
+// and slow-disk the victim counts too, because it keeps running.
 func (r *Report) OthersLongest() []time.Duration {
 	var out []time.Duration
 	for _, s := range r.Strikes {
@@ -110,7 +110,7 @@ func (r *Report) OthersLongest() []time.Duration {
 	return out
 }
 
-// text is a strike in a line.
+// text describes a round in one line.
 func (r Round) text(kind Kind) string {
 	if kind == SlowDisk {
 		return fmt.Sprintf("the log of %s (%s) was slow for %s", r.Victim, r.Role, slowTime)
@@ -128,7 +128,7 @@ func millis(d time.Duration) string {
 	return fmt.Sprintf("%.0f ms", float64(d)/float64(time.Millisecond))
 }
 
-// table is rows of cells, the first the head.
+// table has rows of cells. The first row is the header.
 type table struct {
 	title string
 	rows  [][]string
@@ -136,10 +136,10 @@ type table struct {
 
 func (t *table) row(cells ...string) { t.rows = append(t.rows, cells) }
 
-// maxColumns is how many rounds have a column each.
+// maxColumns is the number of rounds up to which each has its own column.
 const maxColumns = 5
 
-// tables are the report's parts.
+// tables returns the parts of the report.
 func (r *Report) tables() []table {
 	var out []table
 	if r.Kind == SlowDisk {
@@ -257,7 +257,7 @@ func (r *Report) headline() string {
 		r.Begun.Local().Format("2006-01-02 15:04:05"), r.Ended.Sub(r.Begun).Round(time.Second))
 }
 
-// Text is the report for a terminal.
+// Text formats the report for a terminal.
 func (r *Report) Text() string {
 	w := term.NewTable()
 	fmt.Fprintln(w, r.headline())
@@ -270,7 +270,7 @@ func (r *Report) Text() string {
 	return w.String()
 }
 
-// Markdown is the report as tables of GitHub's Markdown.
+// Markdown formats the report as tables in GitHub's Markdown.
 func (r *Report) Markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "## %s\n", r.headline())

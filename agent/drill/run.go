@@ -13,38 +13,37 @@ import (
 	"trinas/replica"
 )
 
-// MaxRounds is the most rounds of one drill.
+// MaxRounds limits the rounds of one drill.
 const MaxRounds = 100
 
-// Plan is what a drill shall do.
+// Plan describes a drill.
 type Plan struct {
 	Volume string
 	Kind   Kind
-	Rounds int // each node with a replica is struck as often; slow-disk: twice as often
+	Rounds int // the faults for each node with a replica; twice as many for slow-disk
 }
 
-// Leader leads a drill from outside of all agents. Its functions may fail while an agent is down; they
-// are then called again.
+// Leader coordinates a drill from outside the agents. Its functions may fail while an agent is down, and are
+// then called again.
 type Leader struct {
 	Ask    func(ctx context.Context, node, topic string, body []byte) ([]byte, error)
 	Status func(ctx context.Context) (replica.Status, error)
-	Say    func(line string) // how far it is; nil: nobody wants to know
-	// After, when set, is called after each strike, when all is well again.
+	Say    func(line string) // reports the progress; may be nil
+	// After, if set, is called after each fault, once the cluster has recovered.
 	After func(ctx context.Context, round Round) error
 
 	plan    Plan
 	session string
 	nodes   []string // all
 	members []string // those with a replica, in order
-	self    string   // the node that is asked
+	self    string   // the node that receives the requests
 }
 
-// Run carries a plan out. It refuses, and changes nothing, when a replica is not UpToDate, a node is
-// missing or another drill is in flight. Whatever happens then, it ends what it began; the report has
-// what was found until then.
+// Run carries out a plan. It refuses without any change if a replica is not UpToDate, a node is missing or
+// another drill is running. It always cleans up, and after a failure the report has the results so far.
 func (l *Leader) Run(ctx context.Context, plan Plan) (report *Report, err error) {
 	l.plan = plan
-	if err := l.look(ctx); err != nil {
+	if err := l.survey(ctx); err != nil {
 		return nil, err
 	}
 	l.session = rand.Text()
@@ -55,7 +54,7 @@ func (l *Leader) Run(ctx context.Context, plan Plan) (report *Report, err error)
 	}
 	err = l.strikes(ctx, report)
 	report.Ended = time.Now()
-	// Also after ^C: what was acknowledged is checked, and nothing stays behind.
+	// Check the acknowledged writes and clean up even after an interrupt.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), roundTimeout)
 	defer cancel()
 	return report, errors.Join(err, l.check(ctx, report), l.end(ctx, l.nodes))
@@ -67,8 +66,8 @@ func (l *Leader) say(format string, args ...any) {
 	}
 }
 
-// look finds out who takes part and whether that is safe.
-func (l *Leader) look(ctx context.Context) error {
+// survey finds the nodes that take part, and checks that the drill is safe.
+func (l *Leader) survey(ctx context.Context) error {
 	if err := l.plan.Kind.Check(); err != nil {
 		return err
 	}
@@ -102,7 +101,7 @@ func (l *Leader) look(ctx context.Context) error {
 	return nil
 }
 
-// volumeOf is the status of a volume; an empty one where there is none.
+// volumeOf returns the status of a volume, which is empty if the volume does not exist.
 func volumeOf(st replica.Status, name string) replica.VolumeStatus {
 	for _, v := range st.Volumes {
 		if v.Name == name {
@@ -112,7 +111,7 @@ func volumeOf(st replica.Status, name string) replica.VolumeStatus {
 	return replica.VolumeStatus{}
 }
 
-// probing are the nodes that have a probe: all that serve.
+// probing returns the nodes that run a probe, which are all that serve guests.
 func probing(st replica.Status) (nodes []string) {
 	for _, n := range st.Nodes {
 		if !n.Witness {
@@ -122,7 +121,7 @@ func probing(st replica.Status) (nodes []string) {
 	return nodes
 }
 
-// begin starts a session on every node, in order: of two drills at once one is refused by the first.
+// begin starts a session on every node, in order. So the first node refuses one of two simultaneous drills.
 func (l *Leader) begin(ctx context.Context) (begun []string, err error) {
 	for _, node := range l.nodes {
 		if err := l.ask(ctx, node, request{Do: doBegin, Volume: l.plan.Volume, Kind: l.plan.Kind}, nil); err != nil {
@@ -133,7 +132,7 @@ func (l *Leader) begin(ctx context.Context) (begun []string, err error) {
 	return begun, nil
 }
 
-// end removes everything on the nodes named. What cannot be reached ends by itself.
+// end ends the session on the given nodes. On an unreachable node it ends with its lease.
 func (l *Leader) end(ctx context.Context, nodes []string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), LeaseTime)
 	defer cancel()
@@ -146,7 +145,7 @@ func (l *Leader) end(ctx context.Context, nodes []string) error {
 	return errors.Join(errs...)
 }
 
-// strikes strikes the nodes in turn.
+// strikes injects the fault on each node in turn.
 func (l *Leader) strikes(ctx context.Context, report *Report) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var beside sync.WaitGroup
@@ -161,7 +160,7 @@ func (l *Leader) strikes(ctx context.Context, report *Report) error {
 		victim := l.members[number%len(l.members)]
 		to := l.members[(number+1)%len(l.members)]
 		if l.plan.Kind == SlowDisk && number/len(l.members)%2 == 1 {
-			to = victim // it is primary
+			to = victim // the victim is the primary
 		}
 		round, err := l.inject(ctx, request{Do: doInject, Number: number + 1, Victim: victim, To: to})
 		if err != nil {
@@ -178,7 +177,7 @@ func (l *Leader) strikes(ctx context.Context, report *Report) error {
 	return nil
 }
 
-// inject has a node that is not struck itself carry a strike out, and waits for it.
+// inject asks a node other than the victim to inject a fault, and waits for the result.
 func (l *Leader) inject(ctx context.Context, req request) (*Round, error) {
 	injector := l.self
 	if injector == req.Victim || !slices.Contains(l.members, injector) {
@@ -207,18 +206,18 @@ func (l *Leader) inject(ctx context.Context, req request) (*Round, error) {
 	}
 }
 
-// renew keeps the sessions until ctx ends. An agent that is down is told when it is back.
+// renew renews the sessions until ctx ends. An agent that is down gets its renewal when it is back.
 func (l *Leader) renew(ctx context.Context) {
 	for pause(ctx, renewEvery) == nil {
 		for _, node := range l.nodes {
 			once, cancel := context.WithTimeout(ctx, renewEvery)
-			_, _ = askAgent(once, l.Ask, node, request{Do: doRenew, Session: l.session}) // tried again
+			_, _ = askAgent(once, l.Ask, node, request{Do: doRenew, Session: l.session}) // a failure is retried at the next renewal
 			cancel()
 		}
 	}
 }
 
-// check ends the probes and compares what was acknowledged to each with what another node reads.
+// check stops the probes, and compares the acknowledged writes of each with what another node reads.
 func (l *Leader) check(ctx context.Context, report *Report) error {
 	var errs []error
 	for i, node := range l.nodes {
@@ -247,7 +246,7 @@ func (l *Leader) check(ctx context.Context, report *Report) error {
 	return errors.Join(errs...)
 }
 
-// ask asks until there is an answer; an agent may be down for a while, the asked one too.
+// ask repeats a request until it is answered. Any agent may be down for a while, including the local one.
 func (l *Leader) ask(ctx context.Context, node string, req request, into *answer) error {
 	ctx, cancel := context.WithTimeout(ctx, LeaseTime)
 	defer cancel()
@@ -263,7 +262,7 @@ func (l *Leader) ask(ctx context.Context, node string, req request, into *answer
 	})
 }
 
-// Describe says what a plan would do, for those who have to consent.
+// Describe says what a plan would do, so that the admin can confirm it.
 func Describe(plan Plan, st replica.Status) string {
 	v, witness := volumeOf(st, plan.Volume), ""
 	nodes := v.DataNodes()

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// Speed is how long writes took, over all nodes, while a node's log was throttled, and just before and after it. Each node
-// counts with as many writes in each of the three: three agents on one disk, or a disk with other work to do, show as an After that is
-// no Before either.
+// Speed has the write latencies of all nodes before, while and after a node's log was throttled. Each node
+// contributes the same number of writes to each period. If After differs from Before, something else
+// disturbed the measurement, such as other work on a disk.
 type Speed struct {
-	Victim    string  `json:"victim,omitempty"` // "": all that had the role
+	Victim    string  `json:"victim,omitempty"` // "" for the sum over all victims with that role
 	Role      string  `json:"role"`
 	Before    Latency `json:"before"`
 	Meanwhile Latency `json:"meanwhile"`
@@ -20,7 +20,7 @@ type Speed struct {
 	AfterToBefore     Ratio `json:"after_to_before"`
 }
 
-// Latency sums up writes.
+// Latency has the statistics of some writes.
 type Latency struct {
 	Writes int           `json:"writes"`
 	P50    time.Duration `json:"p50_ns"`
@@ -28,17 +28,18 @@ type Latency struct {
 	P999   time.Duration `json:"p999_ns"`
 }
 
-// Ratio is one latency through another.
+// Ratio is one Latency divided by another.
 type Ratio struct {
 	P50  float64 `json:"p50"`
 	P99  float64 `json:"p99"`
 	P999 float64 `json:"p999"`
 }
 
-// phases are the latencies of writes, in microseconds, before, while and after a log was throttled: as many of each.
+// phases has the write latencies in microseconds before, while and after a log was throttled. All three have
+// the same length.
 type phases struct{ before, meanwhile, after []int32 }
 
-// add takes in a strike: of each node the first writes of each phase, as many as it has of all three.
+// add adds a round. Of each node it takes the first writes of each phase, as many as its shortest phase has.
 func (p *phases) add(round *Round) {
 	for node, before := range round.Before {
 		meanwhile, after := round.Windows[node].Writes, round.After[node].Writes
@@ -63,7 +64,7 @@ func latencyOf(writes []int32) Latency {
 	return Latency{Writes: len(writes), P50: p(50), P99: p(99), P999: p(99.9)}
 }
 
-// through returns the ratio to another latency; 0 where that is 0.
+// through divides by another latency. A division by 0 gives 0.
 func (l Latency) through(other Latency) Ratio {
 	ratio := func(a, b time.Duration) float64 {
 		if b == 0 {
@@ -74,7 +75,7 @@ func (l Latency) through(other Latency) Ratio {
 	return Ratio{ratio(l.P50, other.P50), ratio(l.P99, other.P99), ratio(l.P999, other.P999)}
 }
 
-// addSpeed takes a slow-disk strike in.
+// addSpeed adds a round of a slow-disk drill.
 func (r *Report) addSpeed(round *Round) {
 	var inject phases
 	inject.add(round)

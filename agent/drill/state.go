@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// StateName is the file in the data directory that a session has while it lasts.
+// StateName is the file in the data directory that exists during a session.
 const StateName = "drill"
 
 const maxStateBytes = 4096
 
-// state is what an agent must still know of a session after it was killed: the kernel keeps what was
-// written to a file when a process dies. So the writes that were acknowledged just before are checked too, and the pause of the
-// node is whole. It is not synced: a session does not outlive the host.
+// state is the file that lets a killed agent continue its session. The kernel keeps a dead process's writes,
+// so the last acknowledged writes are checked too, and the node's pause is measured in full. The file is not
+// synced, because a session does not survive a reboot.
 //
 //	| acknowledged 8 | last answer 8 | until 8 | length 8 | JSON, session |
 //
@@ -28,7 +28,7 @@ type session struct {
 	ID     string `json:"id"`
 	Volume string `json:"volume"`
 	Kind   Kind   `json:"kind"`
-	By     string `json:"by"` // the node whose admin asked for it
+	By     string `json:"by"` // the node on which the admin has started the drill
 }
 
 const stateHeadBytes = 32
@@ -51,8 +51,8 @@ func makeState(path string, s session, until time.Time) (*state, error) {
 	return &state{file: f}, nil
 }
 
-// openState opens what a killed agent has left; nil when there is nothing. One that cannot be read is
-// removed.
+// openState opens the state that a killed agent has left, and returns nil if there is none. It removes an
+// unreadable one.
 func openState(path string) (st *state, s session, acknowledged uint64, last, until time.Time, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -71,7 +71,7 @@ func openState(path string) (st *state, s session, acknowledged uint64, last, un
 	return &state{file: f}, s, word(0), time.Unix(0, int64(word(8))), time.Unix(0, int64(word(16))), nil
 }
 
-// note keeps that a write was acknowledged. A failure only costs what a killed agent's report lacks.
+// note records an acknowledged write. If that fails, only the report of a killed agent is incomplete.
 func (s *state) note(acknowledged uint64, at time.Time) {
 	var b [16]byte
 	binary.LittleEndian.PutUint64(b[0:], acknowledged)

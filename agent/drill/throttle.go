@@ -7,14 +7,13 @@ import (
 	"trinas/replica/disk"
 )
 
-// Throttle makes the durable writes below a data directory's log slow for a while. The zero value does
-// nothing.
+// Throttle temporarily slows down the synced writes to a data directory's log. The zero value does nothing.
 type Throttle struct{ until atomic.Int64 } // nanoseconds since 1970
 
-// Slow slows down until the moment given; one that is past ends it.
+// Slow throttles the writes until the given time. A time in the past ends the throttle.
 func (t *Throttle) Slow(until time.Time) { t.until.Store(until.UnixNano()) }
 
-// Over returns fsys, the log's directory of it (dir) throttled by t.
+// Over returns fsys with a throttle on the files in dir, which is the log's directory.
 func (t *Throttle) Over(fsys disk.FS, dir string) disk.FS { return &throttledRoot{fsys, t, dir} }
 
 type throttledRoot struct {
@@ -49,7 +48,7 @@ type throttledFile struct {
 	throttle *Throttle
 }
 
-// WriteSync is disk.File's: the writes that somebody waits for.
+// WriteSync implements disk.File. These are the writes that clients wait for.
 func (f *throttledFile) WriteSync(p []byte, off int64) error {
 	began := time.Now()
 	err := f.File.WriteSync(p, off)

@@ -6,20 +6,20 @@ import (
 )
 
 const (
-	pauseFloor = 20 * time.Millisecond // shorter times without an answer do not count into a sum
-	maxSamples = 16384                 // latencies kept of one window
+	pauseFloor = 20 * time.Millisecond // Window.Pauses leaves out shorter times without a reply
+	maxSamples = 16384                 // the latencies that one window keeps
 )
 
-// Window is what a probe has seen between two marks.
+// Window has a probe's measurements between two marks.
 type Window struct {
 	Answers int           `json:"answers"`
-	Longest time.Duration `json:"longest_ns"` // without an answer; what continues at the mark counts until then
-	Pauses  time.Duration `json:"pauses_ns"`  // sum of all times of pauseFloor and more without an answer
-	// Writes are the latencies of the writes, in microseconds, the first maxSamples.
+	Longest time.Duration `json:"longest_ns"` // the longest time without a reply; an unfinished one counts up to the mark
+	Pauses  time.Duration `json:"pauses_ns"`  // the sum of all such times of at least pauseFloor
+	// Writes has the latencies of the first maxSamples writes, in microseconds.
 	Writes []int32 `json:"writes_us,omitempty"`
 }
 
-// gap counts a time without an answer.
+// gap counts a time without a reply.
 func (w *Window) gap(d time.Duration) {
 	w.Longest = max(w.Longest, d)
 	if d >= pauseFloor {
@@ -33,7 +33,8 @@ func (w *Window) write(took time.Duration) {
 	}
 }
 
-// percentile is the smallest value that at least p percent of the values do not exceed; 0 of none.
+// percentile returns the smallest value that at least p percent of the values do not exceed, or 0 if there
+// are none.
 func percentile[T int32 | time.Duration](values []T, p float64) T {
 	if len(values) == 0 {
 		return 0

@@ -17,8 +17,9 @@ import (
 // maxMessageBytes is the longest line: a datagram to the journal must not need a file of its own.
 const maxMessageBytes = 32 << 10
 
-// send gives one entry to the journal (native.Send). It waits while journald does not read: one that hangs can hold up whoever logs,
-// a Raft group too, and then systemd's watchdog ends the agent.
+// send sends one entry to the journal (native.Send). It blocks while journald does not read. A hanging
+// journald can therefore block any goroutine that logs, including a Raft group's, and systemd's watchdog then
+// ends the agent.
 type send func(message string, priority native.Priority, fields map[string]string) error
 
 // Connected reports whether stderr is connected to the systemd journal (systemd.exec(5),
@@ -65,8 +66,8 @@ func newHandler(w io.Writer, level slog.Leveler, send send) *handler {
 	return &handler{out: o, text: slog.NewTextHandler(&o.buf, opt), fields: fields{}}
 }
 
-// withoutFields drops what the journal keeps in fields of its own and shows by itself: time,
-// priority, the message, the event's name and this node's.
+// withoutFields drops the attributes that the journal keeps and shows in fields of its own: the time, the
+// priority, the message, and the names of the event and of this node.
 func withoutFields(groups []string, a slog.Attr) slog.Attr {
 	if len(groups) > 0 {
 		return a

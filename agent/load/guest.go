@@ -23,7 +23,7 @@ const maxGuests = 512
 // guestSampler measures guests. Its methods are for one goroutine.
 type guestSampler struct {
 	opt  Options
-	used map[guestKey]float64 // seconds of processor time, at the last look
+	used map[guestKey]float64 // seconds of CPU time, at the last sample
 	said map[guestKey]machineSize
 }
 
@@ -127,7 +127,8 @@ func (s *guestSampler) group(key guestKey) controlGroup {
 	return controlGroup{root: filepath.Join(s.opt.Sys, "fs/cgroup"), name: name}
 }
 
-// processorSeconds is the processor time that a guest has used; without a control group that of its process.
+// processorSeconds returns the CPU time that a guest has used: that of its control group, or else that of its
+// process.
 func (s *guestSampler) processorSeconds(key guestKey, group controlGroup, pid int) (float64, bool) {
 	if micros, ok := group.field("", "cpu.stat", "usage_usec"); ok {
 		return float64(micros) / 1e6, true

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Corosync is what trinas needs of corosync.conf(5).
+// Corosync holds the parts of corosync.conf(5) that trinas uses.
 type Corosync struct {
 	// Nodes are in the order in which a QDevice prefers them when the cluster splits in halves: by quorum.device.net.tie_breaker, which is
 	// "lowest" (the default), "highest" or a node's ID (corosync-qdevice(8)).
@@ -20,11 +20,12 @@ type Corosync struct {
 type CorosyncNode struct {
 	Name string
 	ID   uint64
-	// Addresses are numbers or names, the highest link first. Corosync itself prefers the lowest, unless priorities are set.
+	// Addresses are IP addresses or host names, with the highest link first. Corosync itself prefers the
+	// lowest link, unless priorities are set.
 	Addresses []string
 }
 
-// Node finds one by name, whatever its case.
+// Node finds a node by its name, ignoring case.
 func (c Corosync) Node(name string) CorosyncNode {
 	if i := slices.IndexFunc(c.Nodes, func(n CorosyncNode) bool { return strings.EqualFold(n.Name, name) }); i >= 0 {
 		return c.Nodes[i]
@@ -43,7 +44,8 @@ func (d Dir) Corosync() (Corosync, error) {
 
 var ringKey = regexp.MustCompile(`^ring([0-7])_addr$`)
 
-// parseCorosync skips what it does not understand: corosync has accepted the file. A line is "NAME {", "KEY: VALUE", "}" or a comment.
+// parseCorosync skips lines that it does not understand, because corosync has accepted the file. A line is
+// "NAME {", "KEY: VALUE", "}" or a comment.
 func parseCorosync(text string) (c Corosync) {
 	var path []string
 	var rings [8]string

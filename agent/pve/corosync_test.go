@@ -46,7 +46,7 @@ quorum {
 }
 `
 
-// Goal: nodes come in the order of the QDevice's tie-breaker, with their links, also through a door and from a file that was saved on Windows.
+// Goal: nodes come in the order of the QDevice's tie-breaker, with their links, also through the proxy and from a file that was saved on Windows.
 func TestCorosync(t *testing.T) {
 	d := folder(t, "pve-a")
 	if _, err := d.Corosync(); !errors.Is(err, fs.ErrNotExist) {

@@ -8,22 +8,22 @@ import (
 	"strings"
 )
 
-// Evacuation is how far the maintenance mode is that trinas has HA put a node into. It is noted here and not on the node
-// itself, whose disk may be what failed.
+// Evacuation is the state of a maintenance mode that trinas has requested from HA. It is recorded in the
+// cluster file system, because the node's own disk may have failed.
 type Evacuation int
 
 const (
-	NotEvacuated    Evacuation = iota // by trinas
-	EvacuationAsked                   // HA is told, or about to be
-	Evacuated                         // HA has taken note
+	NotEvacuated    Evacuation = iota // trinas has not requested it
+	EvacuationAsked                   // the request was sent to HA, or is about to be
+	Evacuated                         // HA has accepted the request
 )
 
 const (
 	evacuatedSuffix = ".evacuated"
-	evacuatedText   = "taken\n" // what the file of Evacuated holds; that of EvacuationAsked is empty, as each of the first release
+	evacuatedText   = "taken\n" // the file's content for Evacuated; it is empty for EvacuationAsked, and always in the first release
 )
 
-// Evacuations returns those that SetEvacuation has noted, by the node's name in lower case.
+// Evacuations returns the states that SetEvacuation has recorded, by the node's name in lower case.
 func (d Dir) Evacuations() (map[string]Evacuation, error) {
 	names, err := d.files().list(ours)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -39,7 +39,7 @@ func (d Dir) Evacuations() (map[string]Evacuation, error) {
 			continue
 		}
 		switch raw, err := d.files().read(path.Join(ours, name)); {
-		case errors.Is(err, fs.ErrNotExist): // gone meanwhile
+		case errors.Is(err, fs.ErrNotExist): // it was removed meanwhile
 		case err != nil:
 			return nil, err
 		case string(raw) == evacuatedText:
@@ -51,7 +51,7 @@ func (d Dir) Evacuations() (map[string]Evacuation, error) {
 	return out, nil
 }
 
-// SetEvacuation notes how far the node's evacuation is, or with NotEvacuated forgets it.
+// SetEvacuation records the state of a node's evacuation. NotEvacuated removes the record.
 func (d Dir) SetEvacuation(node string, to Evacuation) error {
 	if !nodeName.MatchString(node) {
 		return fmt.Errorf("evacuation of %q: not a valid node name", node)

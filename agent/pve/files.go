@@ -14,28 +14,29 @@ import (
 	"github.com/go-git/go-billy/v5/util"
 )
 
-// files is what trinas does to the cluster file system: in place (mounted), or by a process that may hang with it (door). Names are
-// relative to where it is mounted.
+// files has the operations that trinas performs on the cluster file system, either directly (mounted) or
+// through another process (proxy). Names are relative to the mount point. The error for a missing file
+// matches fs.ErrNotExist.
 type files interface {
-	// read returns a whole file; fs.ErrNotExist.
+	// read returns a whole file.
 	read(name string) ([]byte, error)
-	// list returns the names in a directory, sorted, a directory's with a slash at its end; fs.ErrNotExist.
+	// list returns the sorted names in a directory. Those of directories end with a slash.
 	list(name string) ([]string, error)
-	// write writes a file in priv/trinas that only root can read. Readers see the former one or this one, whole.
+	// write atomically replaces a file in priv/trinas, which only root can read.
 	write(name string, data []byte) error
-	// remove removes a file; fs.ErrNotExist.
+	// remove removes a file.
 	remove(name string) error
-	// run runs one of Proxmox's commands. What it said is in the error.
+	// run runs one of Proxmox's commands. Its error includes the command's output.
 	run(ctx context.Context, command string, args ...string) error
 	// kill is Dir.KillGuest.
 	kill(pidDir string, vmid int) (pid int, err error)
 }
 
-// maxFileBytes bounds what is read: pmxcfs takes no larger file.
+// maxFileBytes limits the size of a file that is read. pmxcfs stores no larger one.
 const maxFileBytes = 1 << 20
 
-// mounted is the cluster file system where it is mounted. No name and no link in it leads to a file outside. Whoever uses it can hang in
-// the kernel, beyond any signal.
+// mounted accesses the cluster file system directly. No name or symbolic link can lead outside of it. A call
+// can hang in the kernel, where no signal interrupts it.
 type mounted struct{ billy.Filesystem }
 
 func mountedAt(dir string) mounted { return mounted{osfs.New(dir, osfs.WithBoundOS())} }
@@ -86,7 +87,7 @@ func (m mounted) write(name string, data []byte) error {
 	return nil
 }
 
-// private makes the directory for what trinas writes, and refuses one that others than root may look into.
+// private creates the directory for trinas's files. It fails if a user other than root could read them.
 func (m mounted) private() error {
 	info, err := m.Stat("priv")
 	if err != nil {

@@ -12,16 +12,16 @@ import (
 	"strings"
 )
 
-// Storage is one of storage.cfg that has the type trinas.
+// Storage is an entry of storage.cfg with the type trinas.
 type Storage struct {
 	ID     string
-	Volume string   // of trinas
-	Nodes  []string // the only nodes that may use it; none: all
+	Volume string   // the trinas volume
+	Nodes  []string // the only nodes that may use it; empty means all
 	// Formats is the option trinas-formats: "raw", "all", or "" if it is not set.
 	Formats string
 }
 
-// Storages reads those of type trinas that are not disabled.
+// Storages reads the enabled storages of type trinas.
 func (d Dir) Storages() ([]Storage, error) {
 	raw, err := d.read("storage.cfg")
 	if err != nil {
@@ -36,27 +36,29 @@ func (d Dir) Storages() ([]Storage, error) {
 	return out, nil
 }
 
-// Guest is a virtual machine or container, as its configuration has it.
+// Guest describes a virtual machine or a container, according to its configuration.
 type Guest struct {
 	SID   string // as HA names it: "vm:100", "ct:101"
 	VMID  int
-	Node  string // that has its configuration
+	Node  string // the node that has its configuration
 	Name  string
 	Disks []Disk
 }
 
-// Disk is one that a guest's configuration names, a CD drive's medium too.
+// Disk is a disk in a guest's configuration, or the medium of a CD drive.
 type Disk struct {
 	Storage string
 	Path    string // from the storage's root: "images/100/vm-100-disk-0.qcow2"
 }
 
-// guestKinds are the directories of a node, with what HA calls what is in them and the name's key.
+// guestKinds lists a node's directories of guests, each with HA's name for that type of guest, and the key of
+// the guest's name.
 var guestKinds = []guestKind{{"qemu-server", "vm", "name"}, {"lxc", "ct", "hostname"}}
 
 type guestKind struct{ folder, kind, name string }
 
-// Guests reads the configurations of all nodes' guests, by number. One that goes meanwhile is left out.
+// Guests reads the configurations of the guests on all nodes, by number. It leaves out a guest that is
+// removed meanwhile.
 func (d Dir) Guests() ([]Guest, error) {
 	var out []Guest
 	err := d.eachGuest(0, func(c GuestConfig) {
@@ -110,11 +112,11 @@ func (d Dir) numbered(dir, suffix string, only int) (numbers []int, err error) {
 	return numbers, nil
 }
 
-// diskKey is a key whose value names a disk: of a virtual machine, of a container. "unused0" is none that
-// the guest has.
+// diskKey matches the keys of the disks of a virtual machine or a container. It does not match "unused0",
+// which is detached.
 var diskKey = regexp.MustCompile(`^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|mp)\d+|rootfs)$`)
 
-// parseGuest reads a configuration up to its first snapshot: what follows is how the guest was.
+// parseGuest reads a configuration up to its first snapshot. The rest describes earlier states of the guest.
 func parseGuest(raw []byte, nameKey string) Guest {
 	c := GuestConfig{Text: raw}
 	g := Guest{Name: c.Value(nameKey)}

@@ -10,27 +10,28 @@ import (
 	"strings"
 )
 
-// The formats are those of pve-ha-manager 5, and of the groups of 4, as read in their sources.
+// The formats follow the sources of pve-ha-manager 5, and those of version 4 for groups.
 
 // Resource is a guest that HA manages (ha/resources.cfg). SID names it there: "vm:100", "ct:101".
 type Resource struct {
 	SID         string
-	State       string // that HA is to keep it in: "started", "stopped", "disabled", "ignored"
+	State       string // the requested state: "started", "stopped", "disabled", "ignored"
 	MaxRestart  int
 	MaxRelocate int
 
 	group string
 }
 
-// ManagerStatus is what the CRM has written last (ha/manager_status).
+// ManagerStatus is the last state that HA's cluster resource manager (CRM) has written (ha/manager_status).
 type ManagerStatus struct {
 	Master   string                   `json:"master_node"`
 	Nodes    map[string]string        `json:"node_status"` // "online", "maintenance", "unknown", "fence", "gone"
 	Services map[string]ServiceStatus `json:"service_status"`
 
-	// Requests are what commands have asked for nodes. A node that only shuts down is in maintenance without one.
+	// Requests holds the modes that commands have requested for nodes. A node that is shutting down is in
+	// maintenance without a request.
 	Requests map[string]struct {
-		Maintenance any `json:"maintenance"` // Perl's truth: 1, or not there
+		Maintenance any `json:"maintenance"` // a Perl boolean: 1, or absent
 	} `json:"node_request"`
 	Disarm *struct {
 		Mode  string `json:"mode"`  // "freeze", "ignore"
@@ -38,8 +39,8 @@ type ManagerStatus struct {
 	} `json:"disarm"` // since Proxmox VE 9.2; nil: HA is armed
 }
 
-// MaintenanceAsked reports whether a command has put the node, in whatever case, into maintenance mode and none has ended
-// that. Which one it was HA does not keep.
+// MaintenanceAsked reports whether a command has put the node into maintenance mode, and none has ended that.
+// It ignores the case of the name. HA does not record who gave the command.
 func (s *ManagerStatus) MaintenanceAsked(node string) bool {
 	for name, r := range s.Requests {
 		if strings.EqualFold(name, node) {
@@ -49,8 +50,8 @@ func (s *ManagerStatus) MaintenanceAsked(node string) bool {
 	return false
 }
 
-// Disarmed is how HA treats its resources while it is disarmed, when it starts, moves and fences nothing: "freeze", or
-// "ignore" when they can be handled by hand. "": it is armed.
+// Disarmed returns "" if HA is armed. A disarmed HA starts, moves and fences nothing. The result is then its
+// mode: "freeze", or "ignore" if resources can be managed by hand.
 func (s *ManagerStatus) Disarmed() string {
 	if s.Disarm == nil {
 		return ""
@@ -58,14 +59,14 @@ func (s *ManagerStatus) Disarmed() string {
 	return cmp.Or(s.Disarm.Mode, "unknown")
 }
 
-// ServiceStatus is one resource's.
+// ServiceStatus is the state of one resource.
 type ServiceStatus struct {
 	Node   string `json:"node"`
 	State  string `json:"state"`
 	Target string `json:"target"` // while it moves
 }
 
-// NodeOnline is the CRM's word for a node that can be given guests.
+// NodeOnline is the CRM's state of a node that can receive guests.
 const NodeOnline = "online"
 
 // Resources reads HA's resources, by SID.
@@ -91,8 +92,8 @@ func (d Dir) Resources() ([]Resource, error) {
 	return out, nil
 }
 
-// MaintenanceQueued reports whether a command that puts the node, in whatever case, into maintenance mode waits for the CRM,
-// which looks every 10 s.
+// MaintenanceQueued reports whether a command to put the node into maintenance mode is waiting for the CRM,
+// which reads its queue every 10 s. It ignores the case of the name.
 func (d Dir) MaintenanceQueued(node string) (bool, error) {
 	raw, err := d.read("ha/crm_commands")
 	return slices.ContainsFunc(strings.Split(string(raw), "\n"), func(line string) bool {
@@ -100,7 +101,7 @@ func (d Dir) MaintenanceQueued(node string) (bool, error) {
 	}), err
 }
 
-// ManagerStatus reads the CRM's state; empty where HA was never used.
+// ManagerStatus reads the CRM's state. It is empty if HA was never used.
 func (d Dir) ManagerStatus() (ManagerStatus, error) {
 	var out ManagerStatus
 	raw, err := d.read("ha/manager_status")
@@ -127,7 +128,7 @@ func (d Dir) ShutdownPolicy() (string, error) {
 	return "conditional", nil
 }
 
-// Quorum is what corosync says (.members): whether this node is of a majority, and which nodes it sees.
+// Quorum is corosync's view (.members): whether this node belongs to a majority, and which nodes are online.
 type Quorum struct {
 	Quorate bool
 	Online  []string // sorted
@@ -135,7 +136,7 @@ type Quorum struct {
 	Addresses map[string]string // by node, where they are known
 }
 
-// Quorum reads it. A Proxmox node without a cluster has none.
+// Quorum reads corosync's view. A Proxmox node without a cluster has none.
 func (d Dir) Quorum() (Quorum, error) {
 	var file struct {
 		Cluster struct {

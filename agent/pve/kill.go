@@ -17,8 +17,8 @@ import (
 // PIDDir is where Proxmox keeps the process IDs of its virtual machines.
 const PIDDir = "/var/run/qemu-server"
 
-// KillGuest kills a virtual machine, after checking its command line. It returns its process ID, or 0
-// if it is not running. A Door uses PIDDir instead of pidDir.
+// KillGuest kills a virtual machine, after checking its command line. It returns its process ID, or 0 if it
+// is not running. The proxy uses PIDDir instead of pidDir.
 func (d Dir) KillGuest(pidDir string, vmid int) (pid int, err error) {
 	return d.files().kill(pidDir, vmid)
 }
@@ -40,7 +40,7 @@ func (mounted) kill(pidDir string, vmid int) (int, error) {
 	// reused.
 	process, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {
-		return 0, nil // the file of one that has ended
+		return 0, nil // the process has ended, and left its file
 	}
 	if err != nil {
 		return 0, fmt.Errorf("guest %d: open process %d: %w", vmid, pid, err)

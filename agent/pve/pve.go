@@ -2,10 +2,10 @@
 // invitations and the records of evacuated nodes in the part that only root can read. An ordinary
 // directory with the same layout also works.
 //
-// pmxcfs holds the same small files on every node of a Proxmox cluster. Without quorum, writes fail
-// with "permission denied". While pmxcfs is stopped, its directories are missing. It can also hang,
-// and a process that waits for it in the kernel cannot be killed. Guests depend on the agent, so
-// the agent reaches pmxcfs through a separate process (Door).
+// pmxcfs holds the same small files on every node of a Proxmox cluster. Without quorum, writes fail with
+// "permission denied". While pmxcfs is stopped, its directories are missing. It can also hang, and a process
+// that waits for it in the kernel cannot be killed. Guests depend on the agent, so the agent reaches pmxcfs
+// through a separate process, the proxy (Dir.Serve).
 //
 // This package must never store a secret where a user other than root can read it.
 //
@@ -25,22 +25,23 @@ import (
 	"time"
 )
 
-// Dir is where the cluster file system is mounted, as seen by this process or, made by Behind, by a Door's.
+// Dir is the mount point of the cluster file system. It is a path of this process, or of the proxy if
+// ViaProxy has returned it.
 type Dir string
 
-// behind begins a Dir that is reached through a door: "unix:SOCKET:/PATH".
+// behind is the prefix of a Dir that is reached through the proxy: "unix:SOCKET:/PATH".
 const behind = "unix:"
 
-// ViaProxy is the same cluster file system, reached through the Door that listens at socket.
+// ViaProxy returns the same cluster file system, reached through the proxy that listens at socket.
 func (d Dir) ViaProxy(socket string) Dir { return Dir(behind + socket + ":" + string(d)) }
 
-// String is the path where it is mounted.
+// String returns the mount point.
 func (d Dir) String() string {
 	_, at := d.split()
 	return at
 }
 
-// split returns the door's socket, "" for none, and the path.
+// split returns the proxy's socket, which is "" without a proxy, and the mount point.
 func (d Dir) split() (socket, at string) {
 	if rest, ok := strings.CutPrefix(string(d), behind); ok {
 		socket, at, _ = strings.Cut(rest, ":")
@@ -52,34 +53,34 @@ func (d Dir) split() (socket, at string) {
 func (d Dir) files() files {
 	socket, at := d.split()
 	if socket != "" {
-		return proxy{socket: socket, at: at, timeout: doorTimeout}
+		return proxy{socket: socket, at: at, timeout: proxyTimeout}
 	}
 	return mountedAt(at)
 }
 
-// Run runs one of Proxmox's commands beside the cluster file system. A Door knows which it may.
+// Run runs one of Proxmox's commands. The proxy runs only those that the agent needs.
 func (d Dir) Run(ctx context.Context, command string, args ...string) error {
 	return d.files().run(ctx, command, args...)
 }
 
 const invitationFormat = 1
 
-// Invitation lets one node join a trinas cluster by itself. Its token is a secret.
+// Invitation lets one node join a trinas cluster automatically. Its token is a secret.
 type Invitation struct {
 	Format      int       `json:"format"`
-	Cluster     string    `json:"cluster"` // its id
+	Cluster     string    `json:"cluster"` // the cluster's ID
 	ClusterName string    `json:"cluster_name"`
-	Node        string    `json:"node"`      // whom it is for
+	Node        string    `json:"node"`      // the invited node
 	Addresses   []string  `json:"addresses"` // host:port of members, to be asked in turn
-	Token       string    `json:"token"`     // names the cluster's authority too
+	Token       string    `json:"token"`     // it also identifies the cluster's certificate authority
 	Expires     time.Time `json:"expires"`
 }
 
-// nodeName is what Proxmox allows a node to be called.
+// nodeName matches the names that Proxmox allows for a node.
 var nodeName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?$`)
 
-// Present tells whether the cluster file system is there. One that does not answer is: whoever needs it then learns why it cannot be
-// had. "" is never there.
+// Present reports whether the cluster file system exists. One that does not answer counts as present, so that
+// the caller's next operation reports the cause. An empty Dir is never present.
 func (d Dir) Present() bool {
 	if d == "" {
 		return false
@@ -88,7 +89,7 @@ func (d Dir) Present() bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// Nodes are the names of the Proxmox cluster's nodes, sorted.
+// Nodes returns the sorted names of the Proxmox cluster's nodes.
 func (d Dir) Nodes() ([]string, error) {
 	names, err := d.files().list("nodes")
 	if err != nil {
@@ -103,7 +104,7 @@ func (d Dir) Nodes() ([]string, error) {
 	return out, nil
 }
 
-// ours is the directory of what trinas keeps in the cluster file system.
+// ours is the directory for trinas's files in the cluster file system.
 const ours = "priv/trinas"
 
 func invitationFile(node string) (string, error) {
@@ -113,7 +114,7 @@ func invitationFile(node string) (string, error) {
 	return path.Join(ours, strings.ToLower(node)+".json"), nil
 }
 
-// Invitation reads the one for node. fs.ErrNotExist when there is none.
+// Invitation reads a node's invitation. The error matches fs.ErrNotExist if there is none.
 func (d Dir) Invitation(node string) (Invitation, error) {
 	name, err := invitationFile(node)
 	if err != nil {
@@ -134,8 +135,7 @@ func (d Dir) Invitation(node string) (Invitation, error) {
 	return inv, nil
 }
 
-// Invite writes an invitation in place of the former one for its node. Readers see the one or the
-// other, whole.
+// Invite atomically replaces the invitation of a node.
 func (d Dir) Invite(inv Invitation) error {
 	name, err := invitationFile(inv.Node)
 	if err != nil {
@@ -152,7 +152,7 @@ func (d Dir) Invite(inv Invitation) error {
 	return nil
 }
 
-// Withdraw removes the invitation for node, where there is one.
+// Withdraw removes a node's invitation, if there is one.
 func (d Dir) Withdraw(node string) error {
 	name, err := invitationFile(node)
 	if err != nil {
@@ -164,7 +164,7 @@ func (d Dir) Withdraw(node string) error {
 	return nil
 }
 
-// Invited are the nodes, in lower case, for which there is an invitation, whoever's.
+// Invited returns the nodes that have an invitation from any trinas cluster, in lower case.
 func (d Dir) Invited() ([]string, error) {
 	names, err := d.files().list(ours)
 	if errors.Is(err, fs.ErrNotExist) {

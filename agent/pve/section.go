@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// read returns a file of the cluster file system; nil when it is not there, as those that nobody has
-// needed yet are.
+// read returns a file of the cluster file system, or nil if it is missing. Proxmox creates most files only
+// when they are first needed.
 func (d Dir) read(name string) ([]byte, error) {
 	b, err := d.files().read(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -26,7 +26,7 @@ func (d Dir) read(name string) ([]byte, error) {
 //		KEY VALUE
 type section struct {
 	kind, id string
-	values   map[string]string // of a key without a value ""
+	values   map[string]string // "" for a key without a value
 }
 
 var (
@@ -34,7 +34,7 @@ var (
 	sectionLine = regexp.MustCompile(`^\s+(\S+)(?:\s+(.*\S))?\s*$`)
 )
 
-// parseSections reads the entries in their order. As in Proxmox, lines that are none are passed over.
+// parseSections reads the entries in order. Like Proxmox, it skips the lines that it cannot parse.
 func parseSections(raw []byte) []section {
 	var out []section
 	inside := false
@@ -58,7 +58,7 @@ func parseSections(raw []byte) []section {
 	return out
 }
 
-// on reports whether a key that says yes or no says yes.
+// on reports whether a boolean key is true.
 func (s *section) on(key string) bool {
 	value, there := s.values[key]
 	return there && value != "0"

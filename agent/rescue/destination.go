@@ -12,7 +12,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// destination is the directory that a copy is made in. Names are relative to it, and none leads out of it.
+// destination is the directory that receives a copy. Names are relative to it, and none leads out of it.
 type destination struct {
 	*os.Root
 	path string // absolute, for messages

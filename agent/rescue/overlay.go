@@ -32,8 +32,8 @@ type tree struct {
 	// that is gone.
 	names map[string]*file
 	dirs  map[string]bool // directories made here
-	// hidden holds directories that were removed with all they contained: base is not looked at
-	// beneath them, even when a directory of that name is made again.
+	// hidden holds the directories that were removed with their contents. base is ignored below them, even if
+	// a directory with that name is created again.
 	hidden map[string]bool
 
 	// unreadable has the paths of the files in which a read has met a bad sector, as keys.
@@ -121,7 +121,7 @@ func (t *tree) adopt(op, full string) (*file, error) {
 	return f, nil
 }
 
-// Open opens a file. A file that is made needs its directory to be there.
+// Open opens a file. The directory of a new file must exist.
 func (o *Overlay) Open(name string, mode disk.Mode) (disk.File, error) {
 	full, err := o.full("open", name)
 	if err != nil {

@@ -15,7 +15,7 @@ type scratch struct {
 
 	mu    sync.Mutex
 	next  int64   // first slot that was never taken
-	spare []int64 // slots that were given back
+	spare []int64 // slots that were freed
 }
 
 func newScratch(dir string) (*scratch, error) {

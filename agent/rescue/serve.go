@@ -51,7 +51,7 @@ type backend struct{ *Store }
 // changes are the bits of ACCESS that speak of changes (RFC 1813 §3.3.4): modify, extend, delete.
 const changes = 0x04 | 0x08 | 0x10
 
-// Do answers queries. What cannot be read is an error of that file: the client must not ask again for ever.
+// Do answers queries. A failed read is an error of that file, so that the client does not retry forever.
 func (b backend) Do(_ context.Context, id volume.ID, op *volume.Op, res *volume.Result) error {
 	v := b.byID(id)
 	if v == nil {

@@ -27,9 +27,11 @@ type holder struct {
 
 // takeStale is steps 1 and 2.
 //
-// ext4 returns its long free ranges first, so what is spared are the gaps that deleted files have left. To get these, as much is given back, and
-// taken again. Blocks that were given back count as free at once, but are given out only after the journal's next commit, which whoever
-// finds no others brings about (Linux, fs/ext4: ext4_mb_clear_bb, ext4_should_retry_alloc). If one comes between, gaps stay for the next time.
+// ext4 allocates its long free ranges first, so the space that is spared consists of the gaps that deleted
+// files have left. To get these, the same amount is freed, and allocated again. Freed blocks count as free at
+// once, but are reused only after the journal's next commit, which an allocation forces if it finds no others
+// (Linux, fs/ext4: ext4_mb_clear_bb, ext4_should_retry_alloc). If a commit comes in between, some gaps stay
+// until the next run.
 func (h *holder) takeStale() error {
 	forUsers, _, err := h.free()
 	if err != nil {
@@ -75,7 +77,7 @@ func (h *holder) take(most, spare uint64) error {
 	return err
 }
 
-// giveBackHoles gives back up to so many bytes that are not stale.
+// giveBackHoles frees up to that many bytes that are not stale.
 func (h *holder) giveBackHoles(most uint64) error {
 	from := uint64(0)
 	for _, r := range append(slices.Clip(h.stale), volume.Run{Offset: h.end}) {

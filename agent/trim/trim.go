@@ -24,7 +24,7 @@ import (
 	"trinas/replica/volume"
 )
 
-// stepBytes of zeros are written and synced before their blocks are given back.
+// stepBytes of zeros are written and synced before their blocks are freed.
 const stepBytes = 16 << 20
 
 // Map returns the ranges of an image that are no holes, in order.

@@ -17,8 +17,8 @@ const (
 	maxTurns    = 4  // requests of one session in flight; further ones wait
 )
 
-// authenticator knows who may enter. Of tokens and sessions it keeps sums only. Attempts are not counted: nobody guesses 130 bits, and who is shut out
-// for wrong ones may be somebody with a good one who has the same address.
+// authenticator checks tokens and sessions, of which it keeps only hashes. It does not limit attempts: 130
+// bits cannot be guessed, and a lockout could hit a valid user at the same address.
 type authenticator struct {
 	mu       sync.Mutex // guards below
 	tokens   []pass

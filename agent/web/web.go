@@ -172,7 +172,7 @@ func (s *Server) send(w http.ResponseWriter, code int, name string) {
 	w.Write(s.files[name]) // the browser may be gone; there is nobody to tell
 }
 
-// refuse answers whoever has no session, whatever was asked for.
+// refuse answers every request that has no session.
 func (s *Server) refuse(w http.ResponseWriter) {
 	s.send(w, http.StatusUnauthorized, "login.html")
 }

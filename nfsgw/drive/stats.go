@@ -14,7 +14,7 @@ type Stats struct {
 	Connections             int // now
 }
 
-// kind is what is counted by itself.
+// kind is a type of request that has its own counters.
 type kind int
 
 const (

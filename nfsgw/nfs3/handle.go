@@ -15,8 +15,8 @@ const handleVersion = 1
 // ErrBadHandle says that bytes are no handle of ours (NFS3ERR_BADHANDLE).
 var ErrBadHandle = errors.New("malformed file handle")
 
-// Handle names a file for ever, on every node: volume, file and generation as in
-// replica/volume.Handle.
+// Handle names a file permanently, on every node. It has the volume, the file and the generation, as
+// replica/volume.Handle does.
 type Handle struct {
 	Volume, File uint64
 	Gen          uint32

@@ -13,8 +13,9 @@ type Authority struct {
 	Keys  map[uint64]string `json:"keys"`   // by node
 }
 
-// renewAuthority has another authority sign from now on. Members are known by their keys, so that none is shut out that has the former one's
-// certificate. Tokens that nobody has used go: they name the former authority, and who has stolen a node may have made some.
+// renewAuthority switches to another certificate authority. Members are identified by their keys, so those
+// with a certificate from the old one keep their access. Unused tokens are removed: they name the old
+// authority, and the thief of a node may have created some.
 func (s *State) renewAuthority(a *Authority) volume.Errno {
 	for _, m := range s.Nodes {
 		if a.Keys[m.ID] == "" {

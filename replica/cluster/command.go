@@ -189,7 +189,8 @@ func (v *Volume) deny(client netip.Prefix) volume.Errno {
 	return volume.OK
 }
 
-// placeVolume gives a volume other replicas. Whoever may have something of it, or a vote, is among Replicas or Leaving.
+// placeVolume gives a volume other replicas. Every node that may have its data or a vote stays in Replicas or
+// Leaving.
 func (s *State) placeVolume(c *Command) volume.Errno {
 	v, redirect := s.VolumeByID(c.Volume.ID), c.Do == RedirectVolume
 	switch {

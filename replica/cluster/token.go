@@ -23,15 +23,15 @@ const (
 	tokenMemory = 24 * time.Hour
 )
 
-// Token admits one node until it expires. Only its hash is kept. It stays for a while after
-// that, so that whoever types it again hears why it is refused.
+// Token admits one node until it expires. Only its hash is kept. That stays for a while longer, so that a
+// later attempt gets the reason for its refusal.
 type Token struct {
 	Hash    string `json:"hash"`               // hex SHA-256
 	Expires int64  `json:"expires"`            // nanoseconds since 1970
 	For     string `json:"for,omitempty"`      // the only node that it admits; "": any
 	Node    uint64 `json:"admitted,omitempty"` // whom it has admitted; 0: nobody yet
 
-	Replaces uint64 `json:"replaces,omitempty"` // the node whose place whoever joins takes; 0: nobody's
+	Replaces uint64 `json:"replaces,omitempty"` // the node that the joining one replaces; 0: none
 }
 
 // Good reports whether t can admit a node: it is in time, and nobody, or nobody who has arrived,

@@ -6,14 +6,15 @@ import (
 	"math/rand/v2"
 )
 
-// BallastFile only takes space, which is released when something has to be written to a disk that is full to the last byte: without its
-// small files (ReplaceFile) a node does not start, and without its log nothing can be deleted.
+// BallastFile only occupies space, which is released when something must be written to a completely full
+// disk. A node cannot start without writing its small files (ReplaceFile), and cannot delete anything without
+// writing its log.
 const (
 	BallastFile  = "ballast"
 	ballastBytes = 1 << 20
 )
 
-// KeepBallast creates a ballast of 1 MiB, unless it is there.
+// KeepBallast creates a ballast of 1 MiB, unless it exists.
 func KeepBallast(fsys FS) error { return KeepBallastOf(fsys, ballastBytes) }
 
 // KeepBallastOf is KeepBallast with a size, which is a multiple of BlockBytes.
@@ -35,7 +36,7 @@ func KeepBallastOf(fsys FS, sizeBytes int64) error {
 		err = f.Preallocate(sizeBytes)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
-		DropBallast(fsys) // it may have its size and not its space
+		DropBallast(fsys) // it may have its full size without occupying that space
 		return fmt.Errorf("write %s: %w", fsys.Path(BallastFile), err)
 	}
 	return nil
@@ -55,7 +56,8 @@ func writeNoise(f File, sizeBytes int64) error {
 	return f.Sync()
 }
 
-// ShrinkBallast releases 1 MiB of it; false: there was none. Other writers may take whatever is released, so the rest stays for the next time.
+// ShrinkBallast releases 1 MiB of the ballast, and reports false if there was none. It keeps the rest for the
+// next time, because other writers may take whatever is released.
 func ShrinkBallast(fsys FS) bool {
 	info, err := fsys.Stat(BallastFile)
 	if err != nil || info.SizeBytes <= ballastBytes {
@@ -68,7 +70,8 @@ func ShrinkBallast(fsys FS) bool {
 	return err == nil || DropBallast(fsys) // even a truncation may need space
 }
 
-// DropBallast releases the ballast's space; false: there was none. ZFS and btrfs may take some seconds to make it available.
+// DropBallast releases the ballast's space, and reports false if there was none. ZFS and btrfs may take some
+// seconds to make that space available.
 func DropBallast(fsys FS) bool {
 	return fsys.Remove(BallastFile) == nil && fsys.SyncDir(".") == nil
 }

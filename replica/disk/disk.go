@@ -19,13 +19,13 @@ type Mode int
 const (
 	ReadOnly  Mode = iota // the file must exist
 	ReadWrite             // the file must exist
-	Create                // read and write; made empty when it does not exist
+	Create                // read and write; an empty file is created if none exists
 )
 
 // Info describes one file or directory.
 type Info struct {
 	SizeBytes      int64
-	AllocatedBytes int64 // bytes that take space on the disk; holes count nothing
+	AllocatedBytes int64 // the space that it occupies on the disk, without holes
 	Dir            bool
 	Inode          uint64 // tells apart files that exist at the same time; 0: unknown
 	// Device tells apart the file systems that are mounted at the same time, even if one is an exact copy of the
@@ -35,19 +35,19 @@ type Info struct {
 
 // Space describes the file system under an FS.
 type Space struct {
-	TotalBytes, FreeBytes uint64 // free: what this process may still take
-	TotalFiles, FreeFiles uint64 // inodes; without a bound both are math.MaxUint64
+	TotalBytes, FreeBytes uint64 // FreeBytes is what this process may still use
+	TotalFiles, FreeFiles uint64 // inodes; both are math.MaxUint64 if there is no limit
 	CopyOnWrite           bool   // an overwrite may need free space too
 	Device                uint64 // tells file systems apart
 }
 
-// FS is one directory tree. Names are slash-separated and relative to its root, which is ".";
-// names that leave the root ("..", absolute) or are empty are refused with fs.ErrInvalid, and so
-// is removing or renaming the root itself. Errors match fs.ErrNotExist and fs.ErrExist of io/fs and
-// syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EMFILE by errors.Is; they name the operation and the file.
+// FS is one directory tree. Names are slash-separated and relative to its root, which is ".". Names that are
+// empty or leave the root ("..", absolute paths) are refused with fs.ErrInvalid, and so is removing or
+// renaming the root. Errors name the operation and the file. With errors.Is they match fs.ErrNotExist,
+// fs.ErrExist, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO and syscall.EMFILE.
 //
-// Nothing is durable before the call that says so: File.Sync or WriteSync for content and size,
-// SyncDir for creation, Rename and Remove.
+// A change is durable only after a sync: File.Sync or WriteSync for content and size, and SyncDir for
+// creation, Rename and Remove.
 type FS interface {
 	Open(name string, mode Mode) (File, error)
 	Stat(name string) (Info, error)
@@ -59,46 +59,45 @@ type FS interface {
 	SyncDir(dir string) error // returns once creations, renames and removals in dir are durable
 	Space() (Space, error)
 	Sub(dir string) FS       // the tree under dir; dir need not exist yet
-	Path(name string) string // for messages to people: the full path
+	Path(name string) string // the full path, for messages
 }
 
-// File is an open file. Offsets and lengths are bytes. ReadAt past the end gives io.EOF as
-// io.ReaderAt says; holes read as zeros. Safe for concurrent use.
+// File is an open file. Offsets and lengths are in bytes. ReadAt past the end returns io.EOF, as io.ReaderAt
+// requires, and holes read as zeros. It is safe for concurrent use.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
-	// ReadStored is ReadAt of what the disk holds: past the kernel's memory of the file, once what
-	// of the range is not on the disk yet has been brought there. p, off and len(p) as with
-	// WriteSync. Where the file system takes no O_DIRECT the kernel is told to forget the range
-	// first, which it may not heed.
+	// ReadStored is a ReadAt that bypasses the page cache, after writing back the range's dirty pages. p, off
+	// and len(p) are aligned as for WriteSync. If the file system does not support O_DIRECT, it asks the
+	// kernel to drop the range from the cache first, which the kernel may ignore.
 	ReadStored(p []byte, off int64) (int, error)
-	// WriteDirect is WriteAt past the kernel's memory of the file, where the file system can (O_DIRECT): for much at once
-	// that nobody is about to read. It makes nothing durable. p, off and len(p) as with WriteSync.
+	// WriteDirect is a WriteAt that bypasses the page cache if the file system supports O_DIRECT. It suits
+	// large writes that will not be read soon. It makes nothing durable. p, off and len(p) are aligned as for
+	// WriteSync.
 	WriteDirect(p []byte, off int64) error
-	// Truncate sets the size; growth is a hole.
+	// Truncate sets the size. If the file grows, the new part is a hole.
 	Truncate(sizeBytes int64) error
 	// PunchHole makes [off, off+length) read as zeros and frees its blocks; the size stays.
 	// It must not begin at the file's end while another goroutine extends the file: ZFS turns
 	// such a punch into a truncation to the size that it saw (zpl_fallocate_common, zfs_freesp).
 	PunchHole(off, length int64) error
-	// Preallocate writes zeros over [0, sizeBytes), so that later writes there change no
-	// file-system metadata (an extent that is only reserved would).
+	// Preallocate writes zeros over [0, sizeBytes), so that later writes there change no metadata of the file
+	// system. Writes into an extent that is only reserved would change it.
 	Preallocate(sizeBytes int64) error
-	// StartWriteback hints that [off, off+length) should go to the disk soon; it does not wait
-	// for the disk and makes nothing durable. Length 0: to the end.
+	// StartWriteback hints that [off, off+length) should be written to the disk soon. It does not wait, and
+	// makes nothing durable. A length of 0 means up to the end.
 	StartWriteback(off, length int64) error
 	// AwaitWriteback waits for the write-back that has begun in [off, off+length), and then drops
 	// that range from memory if drop is set. It makes nothing durable. The next Sync reports its errors.
 	AwaitWriteback(off, length int64, drop bool)
-	// DropCached hints that the kernel need not keep in memory what it has of the file and is on the disk.
+	// DropCached hints that the kernel may drop the file's clean pages from the page cache.
 	DropCached() error
 	// Sync returns once content and size are durable (fdatasync). After an error nothing is
 	// known about what is durable: the caller must stop, not retry.
 	Sync() error
-	// WriteSync writes p at off and returns once it is durable. p, off and len(p) are multiples
-	// of BlockBytes, and p's memory is aligned to it (AlignedBytes): the real disk then writes
-	// with O_DIRECT|O_DSYNC where the file system can, else write and fdatasync. Within a
-	// preallocated file no metadata is touched.
+	// WriteSync writes p at off and returns once it is durable. off, len(p) and the address of p must be
+	// multiples of BlockBytes (AlignedBytes). The real disk uses O_DIRECT|O_DSYNC if the file system supports
+	// that, and otherwise write and fdatasync. Within a preallocated file it changes no metadata.
 	WriteSync(p []byte, off int64) error
 	Stat() (Info, error)
 	Close() error

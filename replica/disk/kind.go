@@ -17,17 +17,17 @@ func (k kind) copiesOnWrite() bool {
 	return k == zfs || k == btrfs || k == unix.BCACHEFS_SUPER_MAGIC || k == unix.NILFS_SUPER_MAGIC
 }
 
-// writesDirectly reports whether O_DIRECT makes writes cheaper. ZFS from 2.3 on writes a whole record for each, and bypasses the pool's
-// log device.
+// writesDirectly reports whether O_DIRECT makes writes cheaper. ZFS from 2.3 on writes a whole record for
+// each direct write, and bypasses the pool's log device.
 func (k kind) writesDirectly() bool { return k != zfs }
 
 // clones reports whether reflinks are worth trying. On ZFS, a clone of recently written blocks waits for their transaction group.
 func (k kind) clones() bool { return k == xfs || k == btrfs }
 
-// writePieceBytes is the most that WriteAt writes at a time, between multiples of it. Linux keeps the pages of one
-// write together (a large folio; ext4 from 6.16 on), and each later write of 4 KiB into them looks at all their
-// blocks: 15 to 19 us of processor time among 1 MiB, under 4 us among 64 KiB (BenchmarkWriteAt), which take 20 us
-// more per MiB to write. QEMU's writes of 4 KiB, 16 at once, are 1.6 times as many so.
+// writePieceBytes limits and aligns the system calls of WriteAt. Linux keeps the pages of one write in one
+// large folio (ext4 from 6.16 on), and each later 4 KiB write into that folio visits all of its blocks. That
+// takes 15 to 19 us of CPU time in 1 MiB, and under 4 us in 64 KiB (BenchmarkWriteAt). The pieces cost 20 us
+// more per MiB written, and QEMU gets 1.6 times as many 4 KiB writes at queue depth 16.
 const writePieceBytes = 64 << 10
 
 // writesInPieces reports whether writePieceBytes applies. ZFS does not use the page cache, and first reads a record of which a

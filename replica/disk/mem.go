@@ -9,12 +9,12 @@ import (
 	"syscall"
 )
 
-// Mem is a disk in memory that can crash, fail, stall, be full and have unreadable sectors. It keeps
-// apart what is durable and what is not, for each block of BlockBytes, each file's size and each
-// directory entry, as FS and File promise it and no better: what was not synced may be lost or may
-// survive, block by block. Only written blocks take memory. Safe for concurrent use.
+// Mem is an in-memory disk that can crash, fail, stall, fill up and have unreadable sectors. It tracks the
+// durability of each block of BlockBytes, each file size and each directory entry. It guarantees no more than
+// FS and File do: each unsynced block may be lost or may survive. Only written blocks take memory. It is safe
+// for concurrent use.
 type Mem struct {
-	mu      sync.Mutex // guards all below and every node; never held while the hook runs
+	mu      sync.Mutex // guards the fields below and every node; never held while the hook runs
 	rng     *rand.Rand
 	epoch   uint64 // counts crashes; handles of an earlier epoch are dead
 	root    *node
@@ -22,12 +22,12 @@ type Mem struct {
 	hook    func(op, name string, off, n int64) error
 	limit   int64     // bytes; 0: no limit
 	used    int64     // bytes of blocks that files in the tree hold
-	inodes  int64     // most files and directories; 0: no limit
+	inodes  int64     // the limit for files and directories; 0: none
 	named   int64     // files and directories in the tree
-	handles int64     // most open files; 0: no limit
+	handles int64     // the limit for open files; 0: none
 	open    int64     // files that the run has open
 	zeros   *memBlock // the one block that all preallocated ones share; never written to
-	sector  int       // bytes that a crash keeps or loses as one; divides BlockBytes
+	sector  int       // the unit that a crash keeps or loses; it divides BlockBytes
 	device  uint64    // Space.Device
 
 	stall chan struct{} // closed when the stall ends; nil: the disk is not stalled
@@ -39,8 +39,8 @@ type Mem struct {
 
 type memBlock [BlockBytes]byte
 
-// node is a file or a directory. "now" is what the running system sees, "durable" what is left
-// after a crash that loses everything it may.
+// node is a file or a directory. "now" is the state that the running system sees. "durable" is the state
+// after the worst possible crash.
 type node struct {
 	dir         bool
 	entries     map[string]*node // dir: now
@@ -54,14 +54,14 @@ type node struct {
 	unlinked    bool                // no name leads to it: its blocks are not counted in used
 }
 
-// dirOp is one change of directory entries; atomic. A creation has no from, a removal no to.
+// dirOp is an atomic change of directory entries. A creation has no from, and a removal has no to.
 type dirOp struct {
 	node             *node
 	fromDir, toDir   *node
 	fromName, toName string
 }
 
-// NewMem makes an empty disk. The seed decides what each crash loses.
+// NewMem returns an empty disk. The seed decides what each crash loses.
 func NewMem(seed uint64) *Mem {
 	return &Mem{
 		rng:   rand.New(rand.NewPCG(seed, 0)),
@@ -78,9 +78,9 @@ func newNode(dir bool) *node {
 	return &node{blocks: map[int64]*memBlock{}, lost: map[int64]*memBlock{}}
 }
 
-// FS returns the disk's tree to one run of a program. After Crash it and every file opened through
-// it give errors that match syscall.EIO, so that what is left of the run that crashed cannot
-// touch the disk: call FS again for the next run.
+// FS returns the disk's tree for one run of a program. After Crash, it and its open files return errors that
+// match syscall.EIO, so that the goroutines of the crashed run cannot touch the disk. Call FS again for the
+// next run.
 func (m *Mem) FS() FS {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,52 +101,52 @@ func (m *Mem) OnOp(hook func(op, name string, off, n int64) error) {
 	m.hook = hook
 }
 
-// SetSpace sets the disk's size; what does not fit gives ENOSPC. 0: no limit.
+// SetSpace sets the disk's size. Writes beyond it fail with ENOSPC. 0 means no limit.
 func (m *Mem) SetSpace(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.limit = bytes
 }
 
-// FillUp makes the disk as large as what is used of it.
+// FillUp sets the disk's size to its used space.
 func (m *Mem) FillUp() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.limit = m.used + m.held
 }
 
-// SetFiles sets how many files and directories the disk can have; one more gives ENOSPC. 0: no limit.
+// SetFiles limits the number of files and directories. Creating more fails with ENOSPC. 0 means no limit.
 func (m *Mem) SetFiles(n int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.inodes = n
 }
 
-// SetHandles sets how many files may be open at a time; one more gives EMFILE. 0: no limit.
+// SetHandles limits the number of open files. Opening more fails with EMFILE. 0 means no limit.
 func (m *Mem) SetHandles(n int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.handles = n
 }
 
-// SetSectorBytes makes crashes tear blocks: each part of so many bytes, 512 to BlockBytes, survives
-// or is lost by itself. A disk with sectors of 512 bytes may do that; the code above relies on
-// BlockBytes, the default, and is the better the less it needs that.
+// SetSectorBytes makes crashes tear blocks: each part of n bytes, from 512 to BlockBytes, survives or is lost
+// on its own. A disk with 512-byte sectors may do that. The default is BlockBytes, which the packages above
+// rely on, though they should do so as little as possible.
 func (m *Mem) SetSectorBytes(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.sector = n
 }
 
-// Crash is a loss of power. Of what was not synced each block, each size and each change of a
-// directory survives or is lost by chance; a rename is done or not done, and a change of an
-// entry that was itself not durable is never kept without what went before it.
+// Crash simulates a power cut. Each unsynced block, file size and directory change survives or is lost at
+// random. A rename is atomic. A change of a directory entry never survives without the earlier changes of
+// that entry.
 func (m *Mem) Crash() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.epoch++
 	m.resume()
-	keep := m.rng.Float64() // how kind this crash is; the extremes are worth having often
+	keep := m.rng.Float64() // the share that survives; the extremes are useful, so they are frequent
 	switch m.rng.IntN(4) {
 	case 0:
 		keep = 0
@@ -168,8 +168,8 @@ func (m *Mem) Crash() {
 	m.root.crash(m, survives)
 }
 
-// Kill is the end of a program, and not of its machine: nothing is lost, and nothing becomes durable. As after Crash,
-// what is left of the run gets errors.
+// Kill simulates the end of a process: nothing is lost, and nothing becomes durable. As after Crash, the
+// goroutines of the old run get errors.
 func (m *Mem) Kill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -178,13 +178,13 @@ func (m *Mem) Kill() {
 	m.open = 0
 }
 
-// crash makes what is durable, and what survives besides, the state of n and everything below.
+// crash resets n and everything below it to the durable state, plus the changes that survive.
 func (n *node) crash(m *Mem, survives func() bool) {
 	m.named++
 	n.unlinked = false
 	if n.dir {
 		n.entries = maps.Clone(n.durable)
-		for _, name := range slices.Sorted(maps.Keys(n.entries)) { // sorted: the seed decides
+		for _, name := range slices.Sorted(maps.Keys(n.entries)) { // sorted, so that the seed alone decides
 			n.entries[name].crash(m, survives)
 		}
 		return
@@ -213,7 +213,7 @@ func (n *node) crash(m *Mem, survives func() bool) {
 	n.eachBlock(func(b *memBlock) { m.used += m.cost(b) })
 }
 
-// torn is what a crash leaves of a block: the durable content, the new one, or sectors of both.
+// torn returns a block after a crash: the durable content, the new one, or sectors of both.
 func (m *Mem) torn(durable, now *memBlock, survives func() bool) *memBlock {
 	if m.sector == BlockBytes {
 		if survives() {
@@ -244,8 +244,8 @@ func (op dirOp) apply() {
 	}
 }
 
-// syncDir makes the changes of dir durable, in their order. A rename between two directories ties
-// their histories together, so then everything becomes durable, as a journal would make it.
+// syncDir makes the changes of dir durable, in order. After a rename between two directories it makes all
+// changes durable, as a journal would.
 func (m *Mem) syncDir(dir *node) {
 	all := slices.ContainsFunc(m.pending, func(op dirOp) bool {
 		return op.fromDir != nil && op.toDir != nil && op.fromDir != op.toDir &&
@@ -277,7 +277,7 @@ func (m *Mem) find(name string) (*node, error) {
 	return n, nil
 }
 
-// unlink takes node, which has lost its name, out of the count of used bytes.
+// unlink subtracts a node that has lost its name from the used space.
 func (m *Mem) unlink(n *node) {
 	if !n.unlinked {
 		n.unlinked = true
@@ -286,12 +286,12 @@ func (m *Mem) unlink(n *node) {
 	}
 }
 
-// fits reports whether n may take so many more blocks.
+// fits reports whether the disk has space for that many more blocks in n.
 func (m *Mem) fits(n *node, blocks int64) bool {
 	return n.unlinked || m.limit == 0 || m.used+m.held+blocks*BlockBytes <= m.limit
 }
 
-// setBlock puts a block in place (nil: a hole), without a trace of what was there.
+// setBlock replaces a block, and does not keep the old content. nil is a hole.
 func (n *node) setBlock(b int64, content *memBlock) {
 	if content == nil {
 		delete(n.blocks, b)
@@ -300,7 +300,7 @@ func (n *node) setBlock(b int64, content *memBlock) {
 	}
 }
 
-// replace puts a block in place (nil: a hole) and keeps the durable one for a crash.
+// replace replaces a block, and keeps the durable content for a crash. nil is a hole.
 func (m *Mem) replace(n *node, b int64, content *memBlock) {
 	old := n.blocks[b]
 	if _, changed := n.lost[b]; !changed {
@@ -313,8 +313,7 @@ func (m *Mem) replace(n *node, b int64, content *memBlock) {
 	n.setBlock(b, content)
 }
 
-// writable returns block b's memory to write into: its own copy when the one in place is durable
-// or shared.
+// writable returns block b for writing. It first copies a block that is durable or shared.
 func (m *Mem) writable(n *node, b int64) *memBlock {
 	old := n.blocks[b]
 	if _, changed := n.lost[b]; changed && old != nil && old != m.zeros && !m.shared[old] {
@@ -328,7 +327,7 @@ func (m *Mem) writable(n *node, b int64) *memBlock {
 	return own
 }
 
-// zeroTail clears what the last block holds past the end, so that growth shows zeros.
+// zeroTail clears the last block beyond the file's end, so that the file reads as zeros there if it grows.
 func (n *node) zeroTail() {
 	b, in := n.size/BlockBytes, n.size%BlockBytes
 	if old := n.blocks[b]; in > 0 && old != nil {

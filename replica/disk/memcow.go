@@ -1,7 +1,8 @@
 package disk
 
-// SetCopyOnWrite makes the disk behave like ZFS with compression: every write needs free space, also one over existing blocks, whose
-// space returns afterwards; no file can be created without free space; and blocks of zeros take none.
+// SetCopyOnWrite makes the disk behave like ZFS with compression. Every write needs free space, even an
+// overwrite, which frees the old blocks afterwards. Creating a file needs free space too. Blocks of zeros
+// take none.
 func (m *Mem) SetCopyOnWrite(on bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -65,8 +65,8 @@ func (n *node) splitsUnreadable(offset int64) bool {
 	return offset%BlockBytes != 0 && n.unreadable[offset/BlockBytes]
 }
 
-// cure makes the bad sectors that lie wholly in [off, end) readable. The caller replaces their content.
-func (m *Mem) cure(n *node, off, end int64) {
+// repair makes the bad sectors that lie wholly in [off, end) readable. The caller replaces their content.
+func (m *Mem) repair(n *node, off, end int64) {
 	for b := range n.unreadable {
 		if off <= b*BlockBytes && (b+1)*BlockBytes <= end {
 			delete(n.unreadable, b)

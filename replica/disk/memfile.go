@@ -82,7 +82,7 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// write changes the content, not durably. A write that does not fit is not done at all.
+// write changes the content, but not durably. A write that does not fit changes nothing.
 func (f *memFile) write(p []byte, off int64) error {
 	if len(p) == 0 {
 		return nil
@@ -100,11 +100,11 @@ func (f *memFile) write(p []byte, off int64) error {
 	if need > 0 && !f.m.fits(n, need) {
 		return syscall.ENOSPC
 	}
-	f.m.cure(n, off, end)
+	f.m.repair(n, off, end)
 	for at := 0; at < len(p); {
 		pos := off + int64(at)
 		if part := p[at:]; pos%BlockBytes == 0 && len(part) >= BlockBytes && [BlockBytes]byte(part[:BlockBytes]) == *f.m.zeros {
-			f.m.replace(n, pos/BlockBytes, f.m.zeros) // as Preallocate: the real one writes zeros
+			f.m.replace(n, pos/BlockBytes, f.m.zeros) // like Preallocate; the real disk writes zeros
 			at += BlockBytes
 			continue
 		}
@@ -127,7 +127,7 @@ func (f *memFile) Truncate(sizeBytes int64) error {
 func (f *memFile) truncate(sizeBytes int64) {
 	n := f.node
 	if sizeBytes < n.size {
-		f.m.cure(n, sizeBytes, math.MaxInt64)
+		f.m.repair(n, sizeBytes, math.MaxInt64)
 		for b := range n.blocks {
 			if b*BlockBytes >= sizeBytes {
 				f.m.replace(n, b, nil)
@@ -143,7 +143,7 @@ func (f *memFile) truncate(sizeBytes int64) {
 // PunchHole behaves as on ZFS: one that begins at the file's end truncates the file there, and so
 // removes what was appended while the hook ran.
 func (f *memFile) PunchHole(off, length int64) error {
-	before, _ := f.Stat() // do reports a file that is dead
+	before, _ := f.Stat() // do reports the error of a crashed file
 	op, atEnd := "punch", off == before.SizeBytes
 	if atEnd {
 		op = "punchend"
@@ -160,7 +160,7 @@ func (f *memFile) PunchHole(off, length int64) error {
 		if n.splitsUnreadable(off) || n.splitsUnreadable(end) {
 			return syscall.EIO
 		}
-		f.m.cure(n, off, end)
+		f.m.repair(n, off, end)
 		for b := range n.blocks {
 			from, to := max(off, b*BlockBytes), min(end, (b+1)*BlockBytes)
 			switch {
@@ -191,7 +191,7 @@ func (f *memFile) Preallocate(sizeBytes int64) error {
 		if n.splitsUnreadable(sizeBytes) {
 			return syscall.EIO
 		}
-		f.m.cure(n, 0, sizeBytes)
+		f.m.repair(n, 0, sizeBytes)
 		for b := range blocks {
 			if (b+1)*BlockBytes <= sizeBytes {
 				f.m.replace(n, b, f.m.zeros)
@@ -264,7 +264,7 @@ func (f *memFile) Stat() (Info, error) {
 	return f.node.info(), nil
 }
 
-// Close has no hook: nothing of the disk depends on it.
+// Close does not call the hook, because it changes nothing on the disk.
 func (f *memFile) Close() error {
 	f.m.mu.Lock()
 	defer f.m.mu.Unlock()

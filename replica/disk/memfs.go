@@ -66,7 +66,7 @@ func (m *Mem) run(epoch uint64, op, name string, off, n int64, fn func() error) 
 	return fn()
 }
 
-// errCrashed is what every handle gives after Mem.Crash.
+// errCrashed is the error of every handle after Mem.Crash.
 const errCrashed = crashed("the disk has crashed since this was opened")
 
 type crashed string
@@ -119,7 +119,7 @@ func (m *Mem) parent(full string) (*node, string, error) {
 	return dir, path.Base(full), nil
 }
 
-// link returns a new node its name.
+// link gives a new node its name.
 func (m *Mem) link(n *node, full string) error {
 	dir, base, err := m.parent(full)
 	if err != nil {
@@ -281,7 +281,7 @@ func (d *memFS) RemoveAll(name string) error {
 	})
 }
 
-// remove takes an entry away, and everything below it first.
+// remove removes everything below an entry, and then the entry.
 func (m *Mem) remove(dir *node, base string) {
 	n := dir.entries[base]
 	for _, name := range slices.Sorted(maps.Keys(n.entries)) {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OS returns the real directory tree under root. The tree is the agent's own: directories are made
-// with mode 0700 and files with 0600, and symbolic links in it are followed.
+// OS returns the real directory tree under root. The tree belongs to the agent: directories are created with
+// mode 0700 and files with 0600, and symbolic links in it are followed.
 func OS(root string) FS { return osFS{root} }
 
 type osFS struct{ root string }
@@ -27,7 +27,7 @@ func checkName(op, name string) error {
 	return nil
 }
 
-// checkEntry refuses, besides what checkName does, the tree's root: it is no entry of the tree.
+// checkEntry is checkName that also refuses the tree's root, which is no directory entry.
 func checkEntry(op, name string) error {
 	if name == "." {
 		return &fs.PathError{Op: op, Path: name, Err: fs.ErrInvalid}
@@ -129,8 +129,8 @@ func (d osFS) SyncDir(dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// Space counts as free what every process may take: the blocks that a file system keeps back for
-// root (5 % of ext4 by default) are left alone.
+// Space counts only the space that every process may use as free. It leaves out the blocks that the file
+// system reserves for root, which are 5 % on ext4 by default.
 func (d osFS) Space() (Space, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(d.root, &st); err != nil {
@@ -139,7 +139,7 @@ func (d osFS) Space() (Space, error) {
 	block := uint64(st.Bsize)
 	s := Space{TotalBytes: st.Blocks * block, FreeBytes: st.Bavail * block, TotalFiles: st.Files, FreeFiles: st.Ffree,
 		CopyOnWrite: kind(st.Type).copiesOnWrite(), Device: uint64(uint32(st.Fsid.Val[0]))<<32 | uint64(uint32(st.Fsid.Val[1]))}
-	if st.Files == 0 { // btrfs: it makes inodes as it needs them
+	if st.Files == 0 { // btrfs allocates inodes on demand
 		s.TotalFiles, s.FreeFiles = math.MaxUint64, math.MaxUint64
 	}
 	return s, nil
@@ -156,21 +156,23 @@ func AlignedBytes(n int) []byte {
 // hugePageBytes is the size of a huge page (amd64; arm64 with pages of 4 KiB).
 const hugePageBytes = 2 << 20
 
-// HugeBytes is AlignedBytes for memory that is written from again and again. It lies in huge pages where the kernel
-// has some: a direct write of 1 MiB is then one piece of memory to the disk, and not 256: synced, it takes 419 to 496 us
-// instead of 608 to 773. It takes up to 4 MiB more of the heap's addresses, and whole huge pages of memory.
+// HugeBytes is AlignedBytes for a buffer that is reused for many writes. It uses huge pages if the kernel has
+// some. A direct write of 1 MiB is then one segment of memory instead of 256, and takes 419 to 496 us with
+// its sync, instead of 608 to 773. It needs up to 4 MiB of further address space, and occupies whole huge
+// pages.
 func HugeBytes(n int) []byte {
 	whole := (n + hugePageBytes - 1) &^ (hugePageBytes - 1)
 	b := make([]byte, whole+hugePageBytes)
 	skip := -int(uintptr(unsafe.Pointer(unsafe.SliceData(b)))) & (hugePageBytes - 1)
 	b = b[skip : skip+whole]
-	// Only advice: memory that is not taken for it is as good. The second is for what has small pages already.
+	// Both calls are hints, and the buffer also works without huge pages. The second converts memory that
+	// already has small pages.
 	_ = unix.Madvise(b, unix.MADV_HUGEPAGE)
 	_ = unix.Madvise(b, unix.MADV_COLLAPSE)
 	return b[:n:n]
 }
 
-// refused is the tree that Sub gives for a name that leaves its parent: nothing in it works.
+// refused is the tree that Sub returns for a name outside its parent. All of its operations fail.
 type refused struct{ dir string }
 
 func (r refused) err(op, name string) error {
@@ -189,7 +191,7 @@ func (r refused) Space() (Space, error)                  { return Space{}, r.err
 func (r refused) Sub(dir string) FS                      { return refused{path.Join(r.dir, dir)} }
 func (r refused) Path(name string) string                { return path.Join(r.dir, name) }
 
-// checkAligned is what WriteSync and ReadStored ask of memory and place, the same for every disk.
+// checkAligned checks the alignment that WriteSync and ReadStored require, on every kind of disk.
 func checkAligned(op, name string, p []byte, off int64) error {
 	aligned := uintptr(unsafe.Pointer(unsafe.SliceData(p)))%BlockBytes == 0
 	if len(p) == 0 || len(p)%BlockBytes != 0 || off < 0 || off%BlockBytes != 0 || !aligned {

@@ -13,26 +13,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const zeroChunkBytes = 1 << 20 // what Preallocate writes at a time
+const zeroChunkBytes = 1 << 20 // the size of Preallocate's writes
 
 type osFile struct {
 	awaiting     sync.RWMutex          // shared by the calls of AwaitWriteback
-	writebackErr atomic.Pointer[error] // what one of them has found since the last Sync
+	writebackErr atomic.Pointer[error] // an error that one of them has found since the last Sync
 
 	f    *os.File
-	raw  syscall.RawConn // of f: keeps the descriptor open while a call uses it
-	kind func() kind     // of its file system, found when it is first needed
+	raw  syscall.RawConn // keeps f's descriptor open while a call uses it
+	kind func() kind     // the type of its file system, found on first use
 
-	mu     sync.Mutex // guards below; not held across I/O, except an open
+	mu     sync.Mutex // guards the fields below; not held across I/O, except an open
 	synced direct     // O_DIRECT|O_DSYNC
 	plain  direct     // O_DIRECT
 	closed bool
 }
 
-// direct is the same file once more, for writes past the kernel's memory of it.
+// direct is a second descriptor of the file, for writes that bypass the page cache.
 type direct struct {
 	file    *os.File // nil: not opened, or refused
-	refused bool     // the file system does not take O_DIRECT
+	refused bool     // the file system does not support O_DIRECT
 }
 
 func newOSFile(f *os.File) (*osFile, error) {
@@ -64,7 +64,7 @@ func (f *osFile) WriteAt(p []byte, off int64) (done int, err error) {
 	}
 }
 
-// call runs one system call on the file's descriptor, again after a signal.
+// call runs one system call on the file's descriptor, and repeats it if a signal interrupts it.
 func (f *osFile) call(op string, fn func(fd int) error) error {
 	var err error
 	control := f.raw.Control(func(fd uintptr) {
@@ -102,15 +102,15 @@ func (f *osFile) CloneRange(source File, off, length int64) error {
 	})
 }
 
-// Preallocate writes past the page cache where it can: zeros there would cost a copy now and their
-// removal with every WriteSync later.
+// Preallocate bypasses the page cache if it can. Cached zeros would cost a copy now, and each later WriteSync
+// would have to drop them.
 func (f *osFile) Preallocate(sizeBytes int64) error {
 	zeros := AlignedBytes(int(min(zeroChunkBytes, max(sizeBytes, 0))))
 	if !f.kind().writesDirectly() {
 		return errors.Join(writeZeros(f.f, zeros, sizeBytes), f.Sync())
 	}
 	if direct, err := f.reopen(unix.O_WRONLY | unix.O_DIRECT); err == nil {
-		// One extent, if the file system can: the writes then only turn it into written blocks.
+		// Allocate one extent if the file system can. The writes then only mark its blocks as written.
 		_ = f.call("allocate", func(fd int) error { return unix.Fallocate(fd, 0, 0, sizeBytes) })
 		err = errors.Join(writeZeros(direct, zeros, sizeBytes), direct.Close())
 		if !errors.Is(err, unix.EINVAL) {
@@ -187,7 +187,8 @@ func (f *osFile) WriteDirect(p []byte, off int64) error {
 	return err
 }
 
-// writeDirect writes with O_DIRECT and these flags; not done: the file system cannot, and nothing was written.
+// writeDirect writes with O_DIRECT and the given flags. If done is false, the file system does not support
+// that, and nothing was written.
 func (f *osFile) writeDirect(d *direct, flags int, p []byte, off int64) (done bool, err error) {
 	if !f.kind().writesDirectly() {
 		return false, nil
@@ -196,8 +197,8 @@ func (f *osFile) writeDirect(d *direct, flags int, p []byte, off int64) (done bo
 	if file == nil {
 		return err != nil, err
 	}
-	// A whole O_DIRECT write of aligned memory is refused with EINVAL before a byte of it
-	// is written; any other error is the disk's.
+	// A file system that does not support this aligned O_DIRECT write returns EINVAL before it writes
+	// anything. Any other error comes from the disk.
 	if _, err = file.WriteAt(p, off); !errors.Is(err, unix.EINVAL) {
 		return true, err
 	}
@@ -225,14 +226,14 @@ func (f *osFile) ReadStored(p []byte, off int64) (int, error) {
 	if !errors.Is(err, unix.EINVAL) && !NoDescriptor(err) {
 		return 0, err
 	}
-	_ = f.call("forget", func(fd int) error { // only advice
+	_ = f.call("forget", func(fd int) error { // a hint
 		return unix.Fadvise(fd, off, int64(len(p)), unix.FADV_DONTNEED)
 	})
 	return f.f.ReadAt(p, off)
 }
 
-// readUpTo fills p as far as the file goes. A direct read that ends inside of a block has met the
-// file's end; another one from there would not be aligned.
+// readUpTo fills p up to the file's end. A direct read that ends inside a block has reached that end, and a
+// further read from there would not be aligned.
 func readUpTo(direct *os.File, p []byte, off int64) (got int, err error) {
 	for got < len(p) && got%BlockBytes == 0 {
 		n, err := unix.Pread(int(direct.Fd()), p[got:], off+int64(got))
@@ -250,8 +251,8 @@ func readUpTo(direct *os.File, p []byte, off int64) (got int, err error) {
 	return got, nil
 }
 
-// openDirect returns the descriptor for direct writes, nil when there is none: the buffered way is
-// as durable, only slower.
+// openDirect returns the descriptor for direct writes, or nil if there is none. Buffered writes are just as
+// durable, but slower.
 func (f *osFile) openDirect(d *direct, flags int) (*os.File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -272,8 +273,8 @@ func (f *osFile) openDirect(d *direct, flags int) (*os.File, error) {
 	return d.file, nil
 }
 
-// reopen opens the file once more, with these flags. Through /proc, not by name: it may
-// have been renamed since.
+// reopen opens a second descriptor with the given flags. It uses /proc, because the file may have been
+// renamed.
 func (f *osFile) reopen(flags int) (again *os.File, err error) {
 	err = f.call("open", func(fd int) error {
 		n, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", fd), unix.O_CLOEXEC|flags, 0)
@@ -310,7 +311,7 @@ func (f *osFile) Close() error {
 func infoOf(fi fs.FileInfo) Info {
 	info := Info{SizeBytes: fi.Size(), Dir: fi.IsDir()}
 	if st, ok := fi.Sys().(*syscall.Stat_t); ok {
-		info.AllocatedBytes = st.Blocks * 512 // st_blocks counts 512 bytes whatever the file system
+		info.AllocatedBytes = st.Blocks * 512 // st_blocks is in units of 512 bytes on every file system
 		info.Inode, info.Device = st.Ino, st.Dev
 	}
 	return info

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Seal returns the content of a small file in which damage shows.
+// Seal returns the content of a small file with a checksum.
 //
 //	| SHA-256 of the body: 64 hex digits | "\n" | body |
 func Seal(body []byte) []byte {
@@ -16,7 +16,8 @@ func Seal(body []byte) []byte {
 	return slices.Concat([]byte(hex.EncodeToString(sum[:])+"\n"), body)
 }
 
-// ReadSealed returns the body of such a file. Errors name it; that of a missing one is fs.ErrNotExist.
+// ReadSealed returns the body of such a file. Errors name the file, and match fs.ErrNotExist if it is
+// missing.
 func ReadSealed(fsys FS, name string) ([]byte, error) {
 	raw, err := ReadFile(fsys, name)
 	if err != nil {

@@ -39,11 +39,11 @@ func ReadFile(fsys FS, name string) ([]byte, error) {
 	return b, nil
 }
 
-// ballastTries bounds what one file takes of the ballast: ZFS frees space only seconds later.
+// ballastTries limits how much of the ballast one file uses up, because ZFS frees space only seconds later.
 const ballastTries = 2
 
-// ReplaceFile makes content the durable content of name: after a crash the file holds the old
-// content or the new, whole. On a full disk the ballast makes space for it; fsys is the data directory.
+// ReplaceFile durably and atomically replaces the content of name. On a full disk it releases ballast to get
+// space. fsys must be the data directory.
 func ReplaceFile(fsys FS, name string, content []byte) error {
 	if own, ok := fsys.(smallFileFS); ok {
 		return own.ReplaceFile(name, content)

@@ -91,8 +91,8 @@ func (g *Group) startHandOver(ctx context.Context, v *View, to uint64) error {
 	}
 }
 
-// regainElections is how many election timeouts after a failed transfer the leader begins a new term.
-// Until then, whoever wanted the transfer may try again.
+// regainElections is how many election timeouts after a failed transfer the leader begins a new term. Until
+// then, the caller may try the transfer again.
 const regainElections = 5
 
 // regainLease makes the leader stand for election again if a transfer has failed. It has no lease for the rest of

@@ -22,9 +22,9 @@ import (
 // logReadPanic is the value that storage panics with.
 type logReadPanic struct{ err error }
 
-// ErrLostEnd means that this member's log ends before entries that it acknowledged and that the
-// leader relies on. The log cannot detect this by itself, because a corrupted last frame looks like
-// one that was torn by a crash.
+// ErrLostEnd means that this member's log ends before entries that it acknowledged and that the leader relies
+// on. The log alone cannot detect this, because a corrupted last frame looks like one that was torn by a
+// crash.
 var ErrLostEnd = errors.New("its last entries are lost, although the disk had reported them as durable")
 
 // Entries implements raft.Storage. Only Raft may call it, within the Raft loop, because a disk

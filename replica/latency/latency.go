@@ -33,7 +33,7 @@ func (h *Histogram) Observe(d time.Duration) {
 	h.sum.Add(int64(max(d, 0)))
 }
 
-// Count is Observe without the sum, for whoever wants quantiles only: it touches one word less.
+// Count is Observe without the sum. It writes one word less, and suffices for quantiles.
 func (h *Histogram) Count(d time.Duration) { h.counts[bucketOf(max(d, 0))].Add(1) }
 
 // bucketOf: 0 to 3 µs have a bucket each; above, the highest bit says which doubling, and the two

@@ -259,8 +259,8 @@ func (c *Cluster) shutDown(id uint64, limit time.Duration) (waited time.Duration
 	return waited
 }
 
-// Pause makes a node stand still, as SIGSTOP does: its disk and its messages wait until Resume. (Its
-// goroutines continue until they need either.)
+// Pause freezes a node, as SIGSTOP does: its disk and its messages wait until Resume. Its goroutines continue
+// until they need either.
 func (c *Cluster) Pause(id uint64) {
 	c.Net.Pause(id)
 	c.nodes[id-1].trouble.pause()

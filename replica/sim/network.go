@@ -242,8 +242,7 @@ func (n *Network) Refuse(node uint64) {
 	}
 }
 
-// Hang makes a node's process stand still, as SIGSTOP does, for all that the others can see: connections stay, and
-// nothing comes over them.
+// Hang makes a node look frozen to the others, as SIGSTOP does: its connections stay open, but carry nothing.
 func (n *Network) Hang(node uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Who may do what, as Linux' NFS server decides it (fs/nfsd/vfs.c, nfsd_permission; fs/namei.c).
+// This file checks permissions as Linux's NFS server does (fs/nfsd/vfs.c, nfsd_permission; fs/namei.c).
 
 const (
 	mayExec  = 1
@@ -23,7 +23,7 @@ const (
 	modeAll     = 0o7777
 	modeNewDir  = 0o1777 // of the mode that mkdir is given (fs/namei.c, vfs_mkdir)
 	modeSymlink = 0o777
-	noOwner     = ^uint32(0) // (uid_t)-1 is nobody's
+	noOwner     = ^uint32(0) // (uid_t)-1 is no valid owner
 )
 
 func (c *Cred) member(gid uint32) bool { return c.GID == gid || slices.Contains(c.Groups, gid) }
@@ -33,7 +33,7 @@ func (c *Cred) root() bool { return c.UID == 0 }
 // owns reports whether c may do what only a file's owner may.
 func (c *Cred) owns(in *inode) bool { return c.root() || c.UID == in.uid }
 
-// permits checks the mode bits. Root may do all, but execute only what somebody may.
+// permits checks the mode bits. Root may do everything, but may execute only a file with an execute bit.
 func (in *inode) permits(c *Cred, want uint32) bool {
 	if c.root() {
 		return want&mayExec == 0 || in.typ == Directory || in.mode&modeAnyExec != 0
@@ -48,11 +48,12 @@ func (in *inode) permits(c *Cred, want uint32) bool {
 	return granted&want == want
 }
 
-// writable: the owner writes whatever the mode says, since a file that was open for writing
-// when the mode changed must stay writable, and NFS knows no opens.
+// writable lets the owner write regardless of the mode. A file that was open for writing when its mode
+// changed must stay writable, and NFSv3 has no open.
 func (in *inode) writable(c *Cred) bool { return c.UID == in.uid || in.permits(c, mayWrite) }
 
-// readable: as writable; and what can be executed can be read, since the client must load it.
+// readable has the same exception for the owner. An executable file is readable too, because the client must
+// load it.
 func (in *inode) readable(c *Cred) bool {
 	return c.UID == in.uid || in.permits(c, mayRead) || in.permits(c, mayExec)
 }
@@ -99,9 +100,9 @@ const (
 	accessExecute = 0x20
 )
 
-// granted returns those of the asked ACCESS bits that c has. Bits that mean nothing for the type
-// are not granted. The owner's override of READ and WRITE does not count here: a client asks
-// this to decide what open() answers.
+// granted returns the requested ACCESS bits that c has. Bits without a meaning for the file's type are not
+// granted. The owner's exception for READ and WRITE does not apply, because a client uses the result to
+// decide on open().
 func (in *inode) granted(c *Cred, ask uint32) (got uint32) {
 	bits := []struct{ access, want uint32 }{
 		{accessRead, mayRead}, {accessExecute, mayExec},

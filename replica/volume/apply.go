@@ -6,23 +6,23 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// effects is what an entry does to objects besides writing: it happens after the table has
-// changed, so that nobody can read, by what the table said before, what is cut off.
+// effects are an entry's changes to objects other than writes. They happen after the table has changed, so
+// that no read follows the old table into removed data.
 type effects struct {
-	remove FileID // its object goes, in RemoveDeferred; 0: none
+	remove FileID // RemoveDeferred removes its object; 0: none
 	cut    FileID // its object is cut to size; 0: none
 	size   uint64
 	freed  uint64 // the number of blocks that the cut frees
 }
 
-// Apply applies one committed entry. One goroutine calls it, in order of index and without gaps;
-// empty data only advances. An operation's own failure is Result.Err. An error means that this
-// replica is broken (a disk error, an entry that it cannot read): nothing more may be applied,
-// and it must leave service. Nothing is durable before a Checkpoint: until then the log is.
+// Apply applies one committed entry. One goroutine calls it, in order of index and without gaps. Empty data
+// only advances the index. An operation's own failure is Result.Err. An error means that this replica is
+// broken, by a disk error or an undecodable entry: nothing more may be applied, and it must leave service.
+// Until the next Checkpoint, only the log makes the change durable.
 //
-//	decode → the same request again? its first answer
+//	decode → a repeated request gets its first reply
 //	WRITE:   check → bytes into the object, unless they are written indirectly → table
-//	others:  check → table → objects cut; removed by Tidy
+//	others:  check → table → objects truncated; RemoveDeferred removes them
 func (v *Volume) Apply(index, term uint64, data []byte) (Result, error) {
 	return v.apply(index, term, data, v.takeIndirectWrite)
 }
@@ -50,16 +50,16 @@ func (v *Volume) apply(index, term uint64, data []byte, indirect func(Entry, *Op
 	if err == nil {
 		err = v.applyOp(index, term, &v.op, d, &r)
 	}
-	v.op.Data, v.op.Fill = nil, nil // the entry's memory is its owner's again
+	v.op.Data, v.op.Fill = nil, nil // the caller may reuse the entry's memory
 	if err != nil {
 		return Result{}, v.fail(fmt.Errorf("apply entry %d: %w", index, err))
 	}
 	return r, nil
 }
 
-// RemoveDeferred takes away the object of a file that the last entry has removed: work that nobody has to wait
-// for, since no handle reaches it any more. For the caller of Apply, once it has answered; Checkpoint
-// and the next Apply do what was left out. Errors as with Apply.
+// RemoveDeferred removes the object of a file that the last entry has removed. No client has to wait for
+// that, because no handle reaches the file any more. The caller of Apply calls it after replying. Otherwise
+// Checkpoint or the next Apply does the work. Errors as with Apply.
 func (v *Volume) RemoveDeferred() error {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
@@ -86,8 +86,8 @@ func (v *Volume) tidy() error {
 	return nil
 }
 
-// ApplyConf applies a committed change of the Raft configuration: it advances and sets conf in
-// one step, so that no checkpoint has the one without the other. Errors as with Apply.
+// ApplyConf applies a committed change of the Raft configuration. It advances the index and sets conf in one
+// step, so that no checkpoint has one without the other. Errors as with Apply.
 func (v *Volume) ApplyConf(index, term uint64, conf []byte) error {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()
@@ -102,8 +102,8 @@ func (v *Volume) ApplyConf(index, term uint64, conf []byte) error {
 	return nil
 }
 
-// expect checks that the entry is the next one and that the replica is whole, and ends what the last
-// one has begun.
+// expect checks that the entry is the next one and that the replica is not broken. It finishes the deferred
+// work of the previous entry.
 func (v *Volume) expect(index, term uint64) error {
 	if err := v.tidy(); err != nil {
 		return err
@@ -135,7 +135,7 @@ func (v *Volume) applyOp(index, term uint64, op *Op, d *IndirectWrite, r *Result
 	case VerifyRange, VerifyTable, VerifyNote, Repair:
 		return v.verify(index, term, op, r)
 	case FreeLayer, Merge, LocalMerge, FreezeTop:
-		return v.upkeep(index, term, op, r)
+		return v.collectGarbage(index, term, op, r)
 	}
 	v.after = effects{}
 	v.mu.Lock()
@@ -182,8 +182,8 @@ func (v *Volume) mutate(index, term uint64, op *Op, r *Result) {
 	}
 }
 
-// Answered reports whether the request is remembered: applied again, it would get its first answer and
-// change nothing.
+// Answered reports whether the reply cache has the request. If it were applied again, it would get its first
+// reply and change nothing.
 func (v *Volume) Answered(id RequestID) bool {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -202,7 +202,7 @@ func (v *Volume) remember(index uint64, op *Op, r *Result) {
 	v.replyCache.remember(op.ID, op.Node, index, p)
 }
 
-// replyFromCache answers a retransmission: the first outcome, with attributes as they are now.
+// replyFromCache answers a retransmission with the first outcome and the current attributes.
 func (v *Volume) replyFromCache(op *Op, p *reply, term uint64, r *Result) {
 	r.Err = p.err
 	if in, e := v.table.find(p.file, p.gen); e == OK {

@@ -7,27 +7,28 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// attachment is a connection over which a guest has an image as its disk without NFS. Such a client sends what got no answer again over
-// its next connection, in any order and with nothing to tell it by, and then continues: what is still in flight of the connection before must not
-// land on top of that. So a connection attaches itself before it may write, which ends those of its node that have hung up: from then on their
-// changes are refused by their place in the log, whenever they were sent and whoever still holds them. The same holds for a change that was
-// answered: each one says which is the oldest that has no answer yet.
+// attachment is an NBD connection through which a guest writes an image. After a reconnection, such a client
+// resends its unanswered requests in any order and without identifiers, and then continues. Requests that are
+// still in flight from the old connection must not overwrite those. So a connection attaches itself before it
+// may write, which ends the attachments of its node's closed connections. Their changes are refused from that
+// log entry on, no matter when they were sent. A late copy of an answered change is refused too, because each
+// change names the oldest unanswered one.
 type attachment struct {
-	number uint64 // the index of the entry that made it
+	number uint64 // the index of the entry that created it
 	node   uint16
 	oldest uint32 // changes before this one are refused
 }
 
-// MaxAttachments bounds an image's connections, by what the codec carries.
+// MaxAttachments limits an image's connections to what the codec can encode.
 const MaxAttachments = 255
 
-// attachedID is the id of an attachment's change: the change's number, and that of the oldest one without an answer. Numbers rise by 1,
-// and may wrap around: what was sent 2^31 changes ago is nowhere any more.
+// attachedID returns the ID of an attachment's change. It holds the change's number, and that of the oldest
+// unanswered one. Numbers rise by 1 and may wrap around, because no request survives 2^31 later changes.
 func attachedID(attachment uint64, number, oldest uint32) RequestID {
 	return RequestID{Client: attachment, XID: number, Sum: oldest}
 }
 
-// refuses returns why an operation may not change the file's bytes, OK if it may.
+// refuses returns why an operation may not change the file's bytes, or OK if it may.
 func (f *fence) refuses(op *Op) Errno {
 	if f.denies(op.Node) {
 		return EFENCED
@@ -41,14 +42,14 @@ func (f *fence) refuses(op *Op) Errno {
 	return OK
 }
 
-// heard notes which of an attachment's changes have been answered.
+// heard records which of an attachment's changes have been answered.
 func (f *fence) heard(id RequestID) {
 	if a := f.find(id.Client); a != nil && int32(id.Sum-a.oldest) > 0 {
 		a.oldest = id.Sum
 	}
 }
 
-// find returns an attachment, nil if there is none of that number.
+// find returns the attachment with that number, or nil.
 func (f *fence) find(number uint64) *attachment {
 	if f == nil {
 		return nil
@@ -71,7 +72,8 @@ func (f *fence) attachedOf(nodes []uint16) (kept []attachment) {
 	return kept
 }
 
-// attach is Attach: op.Node has a new connection to the image, and of its others only op.Others are left.
+// attach applies Attach: op.Node has a new connection to the image, and keeps only op.Others of its older
+// ones.
 func (v *Volume) attach(index uint64, op *Op, r *Result) {
 	in, e := v.table.find(op.File, op.Gen)
 	if e == OK {
@@ -83,7 +85,7 @@ func (v *Volume) attach(index uint64, op *Op, r *Result) {
 		}
 	}
 	if e == OK {
-		next := *in.fence // a new one: queries may hold the old
+		next := *in.fence // a copy, because queries may hold the old one
 		next.attached = slices.DeleteFunc(slices.Clone(next.attached), func(a attachment) bool {
 			return a.node == op.Node && !slices.Contains(op.Others, a.number)
 		})
@@ -102,7 +104,7 @@ func (v *Volume) attach(index uint64, op *Op, r *Result) {
 	}
 }
 
-// attachments returns how many there are.
+// attachments returns their number.
 func (f *fence) attachments() int {
 	if f == nil {
 		return 0
@@ -110,13 +112,13 @@ func (f *fence) attachments() int {
 	return len(f.attached)
 }
 
-// setFence returns a file another fence, nil for none.
+// setFence replaces a file's fence. nil removes it.
 func (t *table) setFence(in *inode, f *fence) {
 	t.attachments += f.attachments() - in.fence.attachments()
 	in.fence = f
 }
 
-// appendAttached appends the attachments, nothing if there are none.
+// appendAttached appends the attachments, or nothing if there are none.
 func (f *fence) appendAttached(b []byte) []byte {
 	if len(f.attached) == 0 {
 		return b

@@ -1,6 +1,7 @@
 package volume
 
-// setAttr is SETATTR (RFC 1813 §3.3.2), all or nothing. The kernel applies a size before it finds that it may not chown.
+// setAttr applies SETATTR (RFC 1813 §3.3.2) completely or not at all. The kernel differs: it sets the size
+// before it checks the right to change the owner.
 func (v *Volume) setAttr(index uint64, op *Op, r *Result) {
 	in, e := v.table.find(op.File, op.Gen)
 	if r.Err = e; e != OK {
@@ -56,7 +57,8 @@ func (in *inode) checkSet(c *Cred, set *SetAttrs) Errno {
 	return OK
 }
 
-// set sets attributes that were checked; what changes gets this ctime. A symbolic link's mode stays.
+// set sets attributes that checkSet has accepted, and updates the ctime. It ignores the mode of a symbolic
+// link.
 func (v *Volume) set(index uint64, in *inode, op *Op, set *SetAttrs, ctime int64) {
 	changed, now := false, op.shown(ctime)
 	if set.Size != nil {
@@ -71,7 +73,7 @@ func (v *Volume) set(index uint64, in *inode, op *Op, set *SetAttrs, ctime int64
 		changed = true
 	}
 	if set.UID != nil || set.GID != nil {
-		// A change of owner, even to the same one and by root, revokes set-id.
+		// A change of owner clears the set-ID bits, even if root sets the same owner again.
 		if in.typ != Directory {
 			mode = in.revoked(&op.Cred, mode, set.Mode != nil)
 		}
@@ -104,8 +106,8 @@ func setTime(t *int64, how TimeHow, given, now int64) bool {
 	return how != TimeKeep
 }
 
-// revoked returns mode without the set-id bits that a change of owner takes (nfsd_sanitize_attrs).
-// Set-group-id without group execute means mandatory locking, and stays for the group's members.
+// revoked returns mode without the set-ID bits that a change of owner clears (nfsd_sanitize_attrs).
+// Set-group-ID without group execute means mandatory locking, and stays if the caller is in the group.
 func (in *inode) revoked(c *Cred, mode uint16, modeGiven bool) uint16 {
 	mode &^= modeSetUID
 	if mode&modeGrpExec != 0 || !modeGiven && !c.root() && !c.member(in.gid) {
@@ -114,9 +116,9 @@ func (in *inode) revoked(c *Cred, mode uint16, modeGiven bool) uint16 {
 	return mode
 }
 
-// loseSetID drops the set-id bits of a file whose content changes by another hand than root's
-// (fs/inode.c, file_remove_privs; fs/attr.c, setattr_should_drop_sgid). Set-group-id without group
-// execute stays for the group's members.
+// loseSetID clears the set-ID bits of a file whose content a user other than root changes (fs/inode.c,
+// file_remove_privs; fs/attr.c, setattr_should_drop_sgid). Set-group-ID without group execute stays if the
+// caller is in the group.
 func (in *inode) loseSetID(c *Cred) {
 	if c.root() {
 		return
@@ -127,8 +129,8 @@ func (in *inode) loseSetID(c *Cred) {
 	}
 }
 
-// resize sets a regular file's size. What is cut off is freed; growth is a hole, and needs no
-// object: bytes past an object's end are zeros.
+// resize sets a regular file's size, and frees the blocks beyond it. A file grows by a hole, which needs no
+// object, because bytes past an object's end read as zeros.
 func (v *Volume) resize(index uint64, in *inode, size uint64) {
 	if x := in.blocks(); size < in.size && (in.top != nil || !x.Empty()) {
 		was := x.Blocks

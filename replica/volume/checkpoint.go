@@ -13,13 +13,13 @@ import (
 	"trinas/replica/volume/internal/overflow"
 )
 
-// Checkpoint makes everything applied so far durable without the log: entries up to the index
-// that it returns are not needed to recover. It freezes the table between two entries (Apply waits
-// for that; queries do not), then syncs dirty objects, of which WriteBack has left little to write,
-// then writes the table or its changes. ErrBusy while another one runs, or a Flush, or while the table is replaced.
+// Checkpoint makes all applied entries durable without the log, so a recovery does not need the entries up to
+// the index that it returns. It freezes the table between two entries, which blocks Apply but no queries. It
+// then syncs the dirty objects, which WriteBack has mostly written, and writes the table or its changes. It
+// returns ErrBusy during another checkpoint, a Flush, or a replacement of the table.
 //
-// When ctx ends, its error is returned and the last checkpoint stands; so it does with ErrNoSpace. Any other error is final:
-// the volume is broken.
+// After ctx's error or ErrNoSpace, the last checkpoint stays valid. Any other error is final: the volume is
+// broken.
 func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 	if !v.begin() {
 		return 0, ErrBusy
@@ -43,7 +43,7 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 	index = table.index
 	err = v.objects.Flush(ctx, dirty)
 	if err == nil {
-		err = v.broken() // by a WriteBack beside this
+		err = v.broken() // a concurrent WriteBack may have failed
 	}
 	if err == nil {
 		err = v.replaceCheckpoint(ctx, table)
@@ -65,9 +65,9 @@ func (v *Volume) Checkpoint(ctx context.Context) (index uint64, err error) {
 	return index, nil
 }
 
-// Flush makes the objects durable that have changed, as a checkpoint does, and leaves the table: for when many small
-// files are made, whose objects would else be synced by Apply, one after the other (Options.DirtyObjects). Errors
-// as with Checkpoint.
+// Flush syncs the changed objects as a checkpoint does, but does not write the table. It helps when many
+// small files are created, whose objects Apply would otherwise sync one after the other
+// (Options.DirtyObjects). Errors as with Checkpoint.
 func (v *Volume) Flush(ctx context.Context) error {
 	if !v.begin() {
 		return ErrBusy
@@ -86,8 +86,8 @@ func (v *Volume) Flush(ctx context.Context) error {
 	return nil
 }
 
-// WriteBack has the disk write what is dirty now of the files' bytes, evenly over a time. It makes nothing durable: the next
-// checkpoint has less to do. An error other than ctx's is final.
+// WriteBack writes the currently dirty data to the disk, spread evenly over the given time. It makes nothing
+// durable, but leaves less work for the next checkpoint. An error other than ctx's is final.
 func (v *Volume) WriteBack(ctx context.Context, over time.Duration) error {
 	if err := v.objects.WriteBack(ctx, over); err != nil {
 		return v.stopped(ctx, "write-back", err)
@@ -105,13 +105,13 @@ func (v *Volume) WritebackBacklog() (backlog, perWrite time.Duration) {
 // AssumeWriteTime sets the disk's time for one scattered write, until WriteBack has measured it.
 func (v *Volume) AssumeWriteTime(perWrite time.Duration) { v.objects.AssumeSpeed(perWrite) }
 
-// WantsFlush reports whether half as many objects are dirty as may be, or half as many open on the node.
+// WantsFlush reports whether the dirty objects, or the node's open objects, have reached half of their limit.
 func (v *Volume) WantsFlush() bool {
 	_, dirty, _ := v.objects.Stats()
 	return dirty >= (v.opt.DirtyObjects+1)/2 || dirty > 0 && v.opt.Opened.Crowded()
 }
 
-// begin takes the gate, if nobody has it; end gives it back.
+// begin takes the gate if it is free. end releases it.
 func (v *Volume) begin() bool {
 	select {
 	case v.gate <- struct{}{}:

@@ -23,8 +23,8 @@ const CheckpointFile = "checkpoint"
 //	| chunk bytes of the image, fewer in the last                   |  crc  | ...
 //	+---------------------------------------------------------------+-------+
 //
-// A crc is CRC-32C over its chunk and, before that, the crc that stands before the chunk: the
-// chunks hang together, and on the header.
+// Each crc is the CRC-32C of the previous crc and its own chunk. That chains the chunks to each other and to
+// the header.
 const (
 	checkpointFile    = CheckpointFile
 	checkpointNew     = "checkpoint.new"
@@ -40,7 +40,7 @@ const (
 
 	headBytes  = 32
 	chunkBytes = 64 << 10
-	writeBytes = 16 * chunkBytes // written at a time, about
+	writeBytes = 16 * chunkBytes // about the size of one write
 )
 
 // isIncremental reports whether a checkpoint of that version refers to a table file.
@@ -70,7 +70,7 @@ func writeCheckpoint(ctx context.Context, fsys disk.FS, image []byte) error {
 	return fsys.SyncDir(".")
 }
 
-// writeImage makes an image a file's content; that is durable, the file's name is not.
+// writeImage durably writes an image to a file. It does not sync the file's name.
 func writeImage(ctx context.Context, fsys disk.FS, name string, version uint32, image []byte) error {
 	file, err := fsys.Open(name, disk.Create)
 	if err != nil {
@@ -86,7 +86,7 @@ func writeImage(ctx context.Context, fsys disk.FS, name string, version uint32, 
 }
 
 func writeChunks(ctx context.Context, file disk.File, version uint32, image []byte) error {
-	if err := file.Truncate(0); err != nil { // one that was not finished may be there
+	if err := file.Truncate(0); err != nil { // an unfinished file may be left over
 		return err
 	}
 	buf, crc := appendHead(make([]byte, 0, headBytes+min(len(image), writeBytes)+writeBytes/chunkBytes*4), version, len(image))
@@ -155,7 +155,7 @@ func readImage(fsys disk.FS, name string) (image []byte, version uint32, err err
 	return image, version, err
 }
 
-// joinChunks checks a checkpoint file's content and gives the image in it, using b's memory.
+// joinChunks checks the content of a checkpoint file, and returns the image in it. It uses b's memory.
 func joinChunks(b []byte) ([]byte, error) {
 	if len(b) < headBytes || string(b[:8]) != checkpointMagic {
 		return nil, &damage{offset: 0, reason: "this is not a checkpoint, or it is truncated"}
@@ -183,7 +183,7 @@ func joinChunks(b []byte) ([]byte, error) {
 		if crc = wire.CRC(crc, rest[:n]); crc != binary.LittleEndian.Uint32(rest[n:]) {
 			return nil, &damage{offset: off, reason: fmt.Sprintf("the checksum of the next %d bytes is wrong", n)}
 		}
-		image = append(image, rest[:n]...) // moves left, over checksums that are done with
+		image = append(image, rest[:n]...) // this overwrites checksums that were already checked
 		rest = rest[n+4:]
 	}
 	if len(rest) > 0 {

@@ -12,10 +12,9 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// Digest is a checksum of the volume's state, without the Raft configuration: equal on replicas
-// of a volume that have applied the same entries. With objects it covers the files' bytes as
-// well, where the table says that there are holes, too, and fails if an object lacks something or is damaged.
-// Apply waits for it: it is for tests.
+// Digest returns a checksum of the volume's state, without the Raft configuration. It is equal on replicas
+// that have applied the same entries. With objects it also covers the files' bytes, including those in the
+// table's holes, and fails if an object is incomplete or damaged. It blocks Apply, so it is only for tests.
 func (v *Volume) Digest(objects bool) (sum [32]byte, err error) {
 	v.applyMu.Lock()
 	defer v.applyMu.Unlock()

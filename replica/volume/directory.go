@@ -2,22 +2,22 @@ package volume
 
 import "sort"
 
-// Cookies of a directory's own entries; names get larger ones. Cookie 0 asks for the start.
+// The cookies of "." and "..". Names get larger ones, and cookie 0 asks for the start.
 const (
 	cookieDot    = 1
 	cookieDotDot = 2
 )
 
-// directory holds the names of a directory in order of their cookies. A cookie is given when a
-// name comes and never again, so that one who reads on from it misses nothing that stayed.
+// directory holds the names of a directory in the order of their cookies. Each new name gets a cookie that is
+// never reused, so a listing that continues from a cookie misses no name that has stayed.
 type directory struct {
-	parent  FileID // the root's is itself
-	cookie  uint64 // last given
+	parent  FileID // the root is its own parent
+	cookie  uint64 // the last one that was assigned
 	entries []entry
 	names   map[string]uint64 // name to cookie
 }
 
-// entry is one name. An entry that was removed stays as a mark (file 0) until half are marks.
+// entry is one name. A removed entry stays as a tombstone (file 0) until half of the entries are tombstones.
 type entry struct {
 	name   string
 	cookie uint64
@@ -30,7 +30,7 @@ func newDirectory(parent FileID) *directory {
 
 func (d *directory) len() int { return len(d.names) }
 
-// enter makes name mean child in dir: a new name, or one that meant another file.
+// enter binds a name in dir to child. The name may be new, or may have belonged to another file.
 func (dir *inode) enter(name string, child *inode) {
 	d := dir.dir
 	cookie, there := d.names[name]
@@ -42,7 +42,7 @@ func (dir *inode) enter(name string, child *inode) {
 	child.named = place{dir.id, cookie}
 }
 
-// lookup returns the file with that name, 0 if there is none.
+// lookup returns the file with that name, or 0.
 func (d *directory) lookup(name string) FileID {
 	if cookie, ok := d.names[name]; ok {
 		return d.at(cookie).file
@@ -50,12 +50,12 @@ func (d *directory) lookup(name string) FileID {
 	return 0
 }
 
-// after returns the place of the first entry, removed ones among them, behind cookie.
+// after returns the position of the first entry after cookie, including tombstones.
 func (d *directory) after(cookie uint64) int {
 	return sort.Search(len(d.entries), func(i int) bool { return d.entries[i].cookie > cookie })
 }
 
-// at returns the entry with that cookie, nil if there is none.
+// at returns the entry with that cookie, or nil.
 func (d *directory) at(cookie uint64) *entry {
 	if i := d.after(cookie - 1); i < len(d.entries) && d.entries[i].cookie == cookie {
 		return &d.entries[i]
@@ -63,7 +63,7 @@ func (d *directory) at(cookie uint64) *entry {
 	return nil
 }
 
-// insert adds a name that is not there, and gives its cookie.
+// insert adds a new name, and returns its cookie.
 func (d *directory) insert(name string, file FileID) uint64 {
 	d.cookie++
 	d.restore(entry{name: name, cookie: d.cookie, file: file})
@@ -78,7 +78,7 @@ func (d *directory) restore(e entry) {
 	d.entries = append(d.entries, e)
 }
 
-// remove takes away a name that is there.
+// remove removes an existing name.
 func (d *directory) remove(name string) {
 	i := d.after(d.names[name] - 1)
 	delete(d.names, name)
@@ -91,8 +91,8 @@ func (d *directory) remove(name string) {
 	}
 }
 
-// compact drops the marks of removed names, and the map's space for them: a map never shrinks. It
-// runs after as many removals as it moves entries.
+// compact drops the tombstones, and replaces the map, because a Go map never shrinks. It runs after as many
+// removals as it moves entries.
 func (d *directory) compact() {
 	kept := make([]entry, 0, len(d.names))
 	names := make(map[string]uint64, len(d.names))

@@ -7,22 +7,21 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// fence says which nodes may change an image. A file that was never activated has none: every
-// node may change it.
+// fence says which nodes may change an image. A file that was never activated has no fence, so every node may
+// change it.
 //
-// Activate on node B lets B write. Nodes that were writers and are in touch stay so, because a live
-// migration has the image open on both sides. Those that are out of touch are shut out: their guest
-// is taken for dead, and what their kernel still has queued must never get in, whenever it
-// arrives. They stay shut out, also after the image was deactivated everywhere, until they activate
-// it again.
+// Activate on node B lets B write. Reachable writers remain writers, because a live migration has the image
+// open on both nodes. Unreachable writers are fenced: their guest counts as dead, and the writes that their
+// kernel still has queued must be refused whenever they arrive. They stay fenced until they activate the
+// image again, even if it was deactivated everywhere meanwhile.
 type fence struct {
 	writers []uint16 // nodes where the image is active, ascending
-	barred  []uint16 // nodes that were shut out and have not activated it since, ascending
+	barred  []uint16 // nodes that were fenced and have not activated it since, ascending
 
-	attached []attachment // of writers, in order of their numbers
+	attached []attachment // those of the writers, in order of their numbers
 }
 
-// maxFenceNodes bounds each list, by what the codec carries; a cluster has fewer nodes.
+// maxFenceNodes limits each list to what the codec can encode. A cluster has fewer nodes.
 const maxFenceNodes = 255
 
 // denies reports whether node may not change the file.
@@ -36,8 +35,8 @@ func (f *fence) denies(node uint16) bool {
 	return slices.Contains(f.barred, node)
 }
 
-// activate is Activate: op.Node may write from now on, and of the others only those in op.Nodes. The
-// result's Count is 1 when op.Node had the image active before.
+// activate applies Activate: op.Node may write from now on, and other writers only if they are in op.Nodes.
+// The result's Count is 1 if the image was already active on op.Node.
 func (v *Volume) activate(op *Op, r *Result) {
 	in, e := v.table.find(op.File, op.Gen)
 	if e == OK {
@@ -50,7 +49,7 @@ func (v *Volume) activate(op *Op, r *Result) {
 	if f == nil {
 		f = &fence{}
 	}
-	next := &fence{barred: without(f.barred, op.Node)} // a new one: queries may hold the old
+	next := &fence{barred: without(f.barred, op.Node)} // a copy, because queries may hold the old one
 	for _, node := range f.writers {
 		switch {
 		case node == op.Node:
@@ -73,7 +72,7 @@ func (v *Volume) activate(op *Op, r *Result) {
 	r.Obj = WCC{Known: true, After: in.attr()}
 }
 
-// deactivate is Deactivate: op.Node no longer writes.
+// deactivate applies Deactivate: op.Node no longer writes.
 func (v *Volume) deactivate(op *Op, r *Result) {
 	in, e := v.table.find(op.File, op.Gen)
 	if r.Err = e; e != OK {
@@ -108,7 +107,7 @@ func DecodeFence(data []byte) (writers, barred []uint16, known bool) {
 	return writers, barred, d.Done("fence") == nil
 }
 
-// ascending reports whether the list is as with makes it.
+// ascending reports whether the list is sorted and has no duplicates.
 func ascending(list []uint16) bool {
 	for i := 1; i < len(list); i++ {
 		if list[i] <= list[i-1] {
@@ -118,7 +117,7 @@ func ascending(list []uint16) bool {
 	return true
 }
 
-// with returns the ascending list with node in it, without changing the one given.
+// with returns a copy of an ascending list that includes node.
 func with(list []uint16, node uint16) []uint16 {
 	at, found := slices.BinarySearch(list, node)
 	if found {
@@ -127,7 +126,7 @@ func with(list []uint16, node uint16) []uint16 {
 	return slices.Insert(slices.Clone(list), at, node)
 }
 
-// without returns the list without node, nil when nothing is left.
+// without returns the list without node, or nil if that is empty.
 func without(list []uint16, node uint16) []uint16 {
 	var kept []uint16
 	for _, n := range list {
@@ -142,9 +141,9 @@ func without(list []uint16, node uint16) []uint16 {
 type Image struct {
 	File    FileID
 	Gen     uint32
-	Path    string   // from the volume's root, without a slash at its head; one of its names
+	Path    string   // one of its names, from the volume's root, without a leading slash
 	Writers []uint16 // nodes that may write it, ascending; none: it is not active
-	Barred  []uint16 // nodes that may not until they activate it again, ascending
+	Barred  []uint16 // the fenced nodes, which may not write until they activate it again; ascending
 }
 
 // Images lists the files that nodes have activated, in order of their paths.

@@ -8,19 +8,23 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// How the space of snapshots comes back, in steps that no guest feels. A layer that nothing uses is removed. One that only the layer above
-// it uses takes that one's blocks, an extent at a time, and then its place: the upper one has what was written since a
-// snapshot, the lower one mostly the whole image, which stays where it is on the disk. Where several use it, what none of them
-// shows is freed. A Merge has the bytes to be moved in its entry. A LocalMerge (localmerge.go) has only their checksums.
+// This file reclaims the space of deleted snapshots, in steps that are too small to delay a guest. An unused
+// layer is removed. A layer whose only user is the layer above it receives that layer's blocks, an extent at
+// a time, and then replaces it. That direction moves less data: the upper layer has the writes since a
+// snapshot, while the lower one often has the whole image. In a layer with several users, the blocks that
+// none of them shows are freed. A Merge carries the moved bytes in its entry. A LocalMerge (localmerge.go)
+// carries only their checksums.
 
-// Bounds of one FreeLayer, on which all replicas have to agree. A run of blocks that is freed takes a file system up to 0.1 ms.
+// The limits of one FreeLayer, on which all replicas have to agree. A file system needs up to 0.1 ms to free
+// a run of blocks.
 const (
 	trimRuns    = 256
-	trimExtents = 4096 // that it looks at
+	trimExtents = 4096 // that it examines
 )
 
-// upkeep applies the steps of garbage collection. Which of their steps it is, the table says. ENOTSYNC: it has changed since the step was found.
-func (v *Volume) upkeep(index, term uint64, op *Op, r *Result) (err error) {
+// collectGarbage applies the steps of garbage collection. The table decides what each step does. ENOTSYNC
+// means that it has changed since the step was planned.
+func (v *Volume) collectGarbage(index, term uint64, op *Op, r *Result) (err error) {
 	v.after = effects{}
 	l := v.table.layers[op.File]
 	switch {
@@ -60,7 +64,8 @@ func (v *Volume) discard(l *layer) {
 // span is a run of blocks.
 type span struct{ first, end uint64 }
 
-// trim frees blocks from op.Offset on that nobody sees: the table first, so that a read that comes behind them looks again.
+// trim frees hidden blocks from op.Offset on. It changes the table first, so that a concurrent read of them
+// starts again.
 func (v *Volume) trim(index uint64, l *layer, op *Op, r *Result) error {
 	if l.isVisible() {
 		r.Err = ENOTSYNC
@@ -79,8 +84,8 @@ func (v *Volume) trim(index uint64, l *layer, op *Op, r *Result) error {
 	return v.punch(l.id, runs)
 }
 
-// unseen returns the first runs of the layer's blocks that no file and no snapshot shows, of trimExtents from block from on; next is where to
-// continue, 0 at the end.
+// unseen returns the first runs of the layer's blocks that no file or snapshot shows. It examines trimExtents
+// extents from block from on. next is where to continue, or 0 at the end.
 func unseen(l *layer, from uint64, most int) (runs []span, next uint64) {
 	last, looked := uint64(extent.MaxCount), 0
 	for len(runs) < most {
@@ -97,10 +102,10 @@ func unseen(l *layer, from uint64, most int) (runs []span, next uint64) {
 		eachHidden(l.above, first, end, func(first, end uint64) { runs = append(runs, span{first, end}) })
 		from = end
 	}
-	return runs[:most], from // what is left out is found again from the start
+	return runs[:most], from // the next search finds the remaining runs
 }
 
-// punch makes holes of blocks that the table says are free.
+// punch punches blocks that are free in the table.
 func (v *Volume) punch(id ObjectID, runs []span) error {
 	v.indirectWrites.noteFreed(id)
 	for _, s := range runs {
@@ -113,7 +118,7 @@ func (v *Volume) punch(id ObjectID, runs []span) error {
 	return nil
 }
 
-// merge takes up one step nearer to being one with what lies below it, which nothing else uses.
+// merge applies one step of the merge of up into the layer below it, which has no other user.
 func (v *Volume) merge(index uint64, up *layer, op *Op, r *Result) error {
 	low := up.below
 	switch {
@@ -129,7 +134,7 @@ func (v *Volume) merge(index uint64, up *layer, op *Op, r *Result) error {
 	return v.moveDown(index, up, op, r)
 }
 
-// cutBelow cuts what lies below to what shows of it.
+// cutBelow truncates the layer below up to the part that shows through up.
 func (v *Volume) cutBelow(index uint64, up *layer) error {
 	low, size := up.below, up.reach
 	v.mu.Lock()
@@ -144,7 +149,8 @@ func (v *Volume) cutBelow(index uint64, up *layer) error {
 	return v.objects.Truncate(low.id, size, freed)
 }
 
-// moveDown moves an extent's blocks: their bytes first, into blocks that nobody sees yet, then the table, then what they have left.
+// moveDown moves an extent's blocks into the layer below. It writes their bytes to blocks that are still
+// hidden, then changes the table, and then frees their old place.
 func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 	num := uint32(min(op.Offset/ExtentBytes, extent.MaxCount))
 	moved, payload, ok := splitMerge(op)
@@ -201,7 +207,7 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 		full = nil
 	}
 	v.mu.Unlock()
-	if len(full) > 0 { // what lies between them is a hole already, and each hole costs a file system as much as a large one
+	if len(full) > 0 { // one punch: the gaps are holes already, and a small hole costs a file system as much as a large one
 		full = []span{{full[0].first, full[len(full)-1].end}}
 	}
 	return v.punch(up.id, full)
@@ -223,8 +229,8 @@ func (v *Volume) writeDown(up *layer, runs []span, blocks []byte) error {
 	return nil
 }
 
-// unite has who uses up, which is empty, use the object below it instead. mergeSteps has made sure that this does not lower
-// moved where a Fill depends on it.
+// unite makes the users of up, which is empty, use the object below it instead. mergeSteps has made sure that
+// this does not lower moved where a Fill depends on it.
 func (v *Volume) unite(up *layer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

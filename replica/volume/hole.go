@@ -17,10 +17,11 @@ func (op *Op) end() uint64 {
 	return op.Offset + uint64(len(op.Data))
 }
 
-// Overlaps reports whether two changes of a file's bytes have some in common. Both are a Write or a Deallocate.
+// Overlaps reports whether two operations change some of the same bytes. Each must be a Write or a
+// Deallocate.
 func (op *Op) Overlaps(other *Op) bool { return op.Offset < other.end() && other.Offset < op.end() }
 
-// checkHole decides whether a Deallocate is of whole blocks of the file.
+// checkHole checks that a Deallocate covers whole blocks of the file.
 func (in *inode) checkHole(op *Op) Errno {
 	end := op.end()
 	switch {
@@ -31,8 +32,8 @@ func (in *inode) checkHole(op *Op) Errno {
 	return OK
 }
 
-// held appends the parts of bytes [off, end) that are no holes already, as pieces to punch. They are as coarse as extents: a hole costs a
-// file system no less for being small.
+// held appends the allocated parts of the bytes [off, end), as pieces to punch. They are as coarse as
+// extents, because a small hole costs a file system as much as a large one.
 func (in *inode) held(pieces []piece, off, end uint64) []piece {
 	end = extent.BlocksOf(end) * disk.BlockBytes
 	for off < end {
@@ -52,10 +53,11 @@ func (in *inode) held(pieces []piece, off, end uint64) []piece {
 // Bounds of a ReadMap, which holds the table's lock.
 const (
 	maxMapRuns  = 1024
-	maxMapSteps = 4096 // pieces of data looked at, each within one extent
+	maxMapSteps = 4096 // the pieces of data that it examines, each within one extent
 )
 
-// readMap is ReadMap: the runs that are no holes, each 16 bytes, then, in EOF, whether that is all in the range. Runs that touch are one.
+// readMap answers ReadMap with the runs of data, in 16 bytes each. Adjacent runs are joined. EOF says whether
+// the range has no further ones.
 func (in *inode) readMap(op *Op, r *Result) {
 	if r.Err = in.regular(); r.Err == OK && !in.readable(&op.Cred) {
 		r.Err = EACCES
@@ -89,8 +91,9 @@ func (in *inode) readMap(op *Op, r *Result) {
 	}
 }
 
-// DecodeMap returns what a ReadMap was answered: ranges that are no holes, in order. All between them is, and so is the rest of the range
-// if the result's EOF is set; else more is to be asked from the last one's end on. A primary of an older version answers beyond the range.
+// DecodeMap decodes the reply to a ReadMap: the ranges with data, in order. Everything between them is a
+// hole. So is the rest of the range if the result's EOF is set. Otherwise the caller asks again from the end
+// of the last range. A primary of an older version also answers beyond the range.
 func DecodeMap(data []byte) ([]Run, error) {
 	if len(data)%16 != 0 {
 		return nil, fmt.Errorf("a map of %d bytes is invalid", len(data))
@@ -105,5 +108,5 @@ func DecodeMap(data []byte) ([]Run, error) {
 // Run is a range of a file's bytes.
 type Run = extent.Run
 
-// ExtentBytes is the unit in which a file remembers when it last changed.
+// ExtentBytes is the unit in which a file records the index of its last change.
 const ExtentBytes = extent.Bytes

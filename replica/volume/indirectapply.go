@@ -8,11 +8,12 @@ import (
 	"trinas/replica/volume/internal/extent"
 )
 
-// This file is what becomes of an indirect write: its entry is applied, or its bytes are withdrawn.
+// This file ends an indirect write: either its entry is applied, or its bytes are withdrawn.
 
-// RequiredCommit tells the caller of Apply which commit index the log has to know permanently before the next entry; 0: saved is enough. An entry whose bytes
-// are overwritten can be given to nobody any more. A replica that came back from a crash, and did not know it to be committed, could as
-// primary neither send nor apply it.
+// RequiredCommit tells the caller of Apply which commit index the log must have made durable before the next
+// entry, or 0 if saved is enough. Once the bytes of an indirect entry are overwritten, it can no longer be
+// sent to another replica. A replica that restarted without knowing that it is committed could neither send
+// nor apply it as the primary.
 func (v *Volume) RequiredCommit(e Entry, saved func() uint64) (commit uint64) {
 	s := &v.indirectWrites
 	s.mu.Lock()
@@ -47,7 +48,8 @@ func (v *Volume) LastIndirectEntry() (index uint64) {
 	return index
 }
 
-// withdrawCut comes before an entry is applied. So the log holds that, and no crash brings back an indirect entry that it has replaced.
+// withdrawCut is called before an entry is applied. That entry is then durable in the log, so no crash can
+// bring back an indirect entry that it has replaced.
 func (v *Volume) withdrawCut(index uint64) error {
 	s := &v.indirectWrites
 	s.mu.Lock()
@@ -64,7 +66,7 @@ func (v *Volume) withdrawCut(index uint64) error {
 	return nil
 }
 
-// withdrawAll comes when the checkpoint of a resync is durable, and with that the log of before counts no more.
+// withdrawAll is called once the checkpoint of a resync is durable, which makes the earlier log obsolete.
 func (v *Volume) withdrawAll() error {
 	s := &v.indirectWrites
 	s.mu.Lock()
@@ -83,7 +85,8 @@ func (v *Volume) abortIndirect(d *IndirectWrite) error {
 	return v.clearHoles(d.object, d.off, d.end, &extent.Map{})
 }
 
-// takeIndirectWrite returns the indirect write of the entry that Apply has decoded, if there is one and the write happens; other bytes it withdraws.
+// takeIndirectWrite returns the indirect write of the entry that Apply has decoded, if it has one and the
+// write succeeds. Otherwise it withdraws the stored bytes.
 func (v *Volume) takeIndirectWrite(e Entry, op *Op) (*IndirectWrite, error) {
 	var d *IndirectWrite
 	s := &v.indirectWrites
@@ -112,12 +115,14 @@ func (v *Volume) takeIndirectWrite(e Entry, op *Op) (*IndirectWrite, error) {
 	return d, nil
 }
 
-// adoptIndirectSums is writeObject of bytes that are there. It does not look at them: at a replay they may be newer, or gone.
+// adoptIndirectSums is writeObject for bytes that are already stored. It does not read them, because during a
+// replay they may be newer, or gone.
 func (v *Volume) adoptIndirectSums(d *IndirectWrite) error {
 	return v.objects.AdoptSums(d.object, d.off, d.end, func(block uint64) uint32 { return d.indirectRecord.sum(block) })
 }
 
-// hide takes out of p, which was read from an object at off while Apply was kept out, what is written indirectly and not applied.
+// hide removes the unapplied indirect writes from p, which was read from an object at off while Apply was
+// blocked.
 func (s *indirectWrites) hide(id ObjectID, p []byte, off uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

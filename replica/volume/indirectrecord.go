@@ -18,7 +18,7 @@ import (
 //	| 128 | kind | blocks | object | a checksum for each block, 4 each | the write, with no data |
 //	+-----+------+--------+--------+-----------------------------------+-------------------------+
 //
-// 128 stands where an operation has its version. A checksum of 0 is that of zeros which were not written.
+// 128 takes the place of an operation's version. A checksum of 0 stands for zeros that were not written.
 type indirectRecord []byte
 
 const (
@@ -29,7 +29,7 @@ const (
 // IsIndirectEntry tells an indirect entry from an operation.
 func IsIndirectEntry(entry []byte) bool { return len(entry) > 0 && entry[0] == indirectVersion }
 
-// newIndirectRecord is that of a write whose entry has head before so many bytes.
+// newIndirectRecord returns the record for a write of that many bytes, whose entry begins with head.
 func newIndirectRecord(id ObjectID, head []byte, bytes int) indirectRecord {
 	blocks := bytes / disk.BlockBytes
 	b := make([]byte, 0, indirectHeadBytes+blocks*object.SumBytes+len(head))
@@ -49,10 +49,11 @@ func (r indirectRecord) setSum(block uint64, sum uint32) {
 	binary.LittleEndian.PutUint32(r[indirectHeadBytes+block*object.SumBytes:], sum)
 }
 
-// absent stands for the data of a write of which there is only an indirect entry. Nobody reads or writes it, so it takes no memory.
+// absent stands for the data of a write that has only an indirect entry. It is never read or written, so it
+// takes no memory.
 var absent [MaxIOBytes]byte
 
-// decode checks the indirect entry, and gives its write. Of Data only the length counts.
+// decode checks the indirect entry, and decodes its write. Only the length of Data is valid.
 func (r indirectRecord) decode(op *Op) error {
 	if !IsIndirectEntry(r) || len(r) < indirectHeadBytes || r.blocks() > extent.Blocks || uint64(len(r)) < indirectHeadBytes+r.blocks()*object.SumBytes {
 		return fmt.Errorf("these %d bytes are no receipt", len(r))
@@ -67,7 +68,7 @@ func (r indirectRecord) decode(op *Op) error {
 	return nil
 }
 
-// decodeEntry is Decode of what this replica's own log holds.
+// decodeEntry is Decode for an entry of this replica's own log, which may be indirect.
 func (op *Op) decodeEntry(entry []byte) error {
 	if IsIndirectEntry(entry) {
 		return indirectRecord(entry).decode(op)
@@ -75,7 +76,7 @@ func (op *Op) decodeEntry(entry []byte) error {
 	return op.Decode(entry)
 }
 
-// indirectWriteOf returns the indirect write that an entry is the indirect entry of.
+// indirectWriteOf returns the indirect write that an indirect entry describes.
 func indirectWriteOf(e Entry) (*IndirectWrite, error) {
 	var op Op
 	r := indirectRecord(e.Data)
@@ -91,10 +92,10 @@ func indirectWriteOf(e Entry) (*IndirectWrite, error) {
 	return d, nil
 }
 
-// ErrSpent: the bytes of an indirect entry are not in their object any more.
+// ErrSpent means that the bytes of an indirect entry are no longer in their object.
 var ErrSpent = errors.New("its bytes were overwritten, or are damaged")
 
-// ResolveEntry returns the entry that an indirect entry stands for. ErrSpent.
+// ResolveEntry returns the entry that an indirect entry stands for, or ErrSpent.
 func (v *Volume) ResolveEntry(e Entry) ([]byte, error) {
 	d, err := indirectWriteOf(e)
 	if err != nil {

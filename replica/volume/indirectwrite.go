@@ -18,31 +18,33 @@ import (
 type IndirectWrite struct {
 	footprint
 	object ObjectID
-	pieces []piece // what is not zeros; no holes
+	pieces []piece // its parts that are not zeros; none is a hole
 	until  uint64  // with this entry it ends: its own, or the first that has replaced one before it. Guarded by indirectWrites.mu
 
 	withoutData bool // it is another replica's, and its data has yet to be fetched (ApplyFetched)
 
-	// Store's own until the entry is logged.
+	// These belong to Store until the entry is logged.
 	entry          []byte
-	indirectRecord indirectRecord // nil: the bytes are not all there, and the log has them
+	indirectRecord indirectRecord // nil: not all bytes are stored, so the log holds them
 	crc            uint32
 }
 
-// Index is that of its entry.
+// Index returns the index of its entry.
 func (d *IndirectWrite) Index() uint64 { return d.index }
 
 // Bytes is the length of its write.
 func (d *IndirectWrite) Bytes() uint64 { return d.end - d.off }
 
-// IndirectEntry returns, after Store, what the log is to hold, and the CRC-32C of the entry. nil: it has to hold the entry.
+// IndirectEntry returns, after Store, the record for the log and the CRC-32C of the original entry. nil means
+// that the log must hold the original entry.
 func (d *IndirectWrite) IndirectEntry() (data []byte, crc uint32) { return d.indirectRecord, d.crc }
 
-// Store makes indirect writes durable, those that follow each other in an object with one write. buf is aligned, and has at least MaxIOBytes. Where
-// there is no space they get no indirect entry. An error means that this replica is broken.
+// Store makes indirect writes durable. It writes adjacent ones of an object together. buf is aligned, and has
+// at least MaxIOBytes. Those that do not fit on the disk get no indirect entry. An error means that this
+// replica is broken.
 func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 	if v.Overflow() > 0 {
-		return nil // a hole that waits there would be punched over the indirect write
+		return nil // a pending punch there would erase the indirect write
 	}
 	all = slices.SortedFunc(slices.Values(all), func(a, b *IndirectWrite) int {
 		return cmp.Or(cmp.Compare(a.object, b.object), cmp.Compare(a.off, b.off))
@@ -52,7 +54,7 @@ func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 		for n < len(all) && all[n].object == id {
 			n++
 		}
-		// An object that somebody has removed is for reads and verifications to find.
+		// If another program has removed the object, reads and verifications report that.
 		if err := v.storeIn(id, all[:n], buf); err != nil && !disk.IsNoSpace(err) && !errors.Is(err, fs.ErrNotExist) {
 			return v.fail(fmt.Errorf("write object %s: %w", v.fs.Path(object.Path(id)), err))
 		}
@@ -61,7 +63,8 @@ func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 	return nil
 }
 
-// storeIn writes through a descriptor of its own, and syncs what it has written only: all else that is dirty of a guest's image may take seconds.
+// storeIn writes through a descriptor of its own, and syncs only those writes. Syncing all dirty data of a
+// guest's image could take seconds.
 func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 	file, err := v.fs.Open(object.Path(id), disk.ReadWrite)
 	if err != nil {
@@ -103,7 +106,8 @@ func (v *Volume) endsTooEarly(id ObjectID, file disk.File, end uint64) (bool, er
 	return err == nil && v.holdsData(id, uint64(info.SizeBytes), end), err
 }
 
-// writeTo goes through the bytes once: a block is summed while the processor has it at hand.
+// writeTo makes one pass over the bytes, so that each block's checksum is computed while the block is in the
+// CPU's cache.
 func (d *IndirectWrite) writeTo(w *runWriter, useXXH3 bool) (indirectRecord, error) {
 	at := len(d.entry) - int(d.Bytes())
 	head, data := d.entry[:at], d.entry[at:]
@@ -129,7 +133,8 @@ func (d *IndirectWrite) writeTo(w *runWriter, useXXH3 bool) (indirectRecord, err
 	return r, nil
 }
 
-// crcJoin returns the CRC of some bytes and a block behind them, from those of both: a CRC is linear in the one that it continues from.
+// crcJoin returns the CRC of some bytes followed by a block, from the CRCs of both. That works because a CRC
+// is linear in its initial value.
 func crcJoin(before, block uint32) uint32 {
 	for shift := blockShift(); before != 0; before &= before - 1 {
 		block ^= shift[bits.TrailingZeros32(before)]
@@ -137,7 +142,7 @@ func crcJoin(before, block uint32) uint32 {
 	return block
 }
 
-// blockShift is what a block makes of each bit of the CRC before it.
+// blockShift has the effect of one block on each bit of the preceding CRC.
 var blockShift = sync.OnceValue(func() (shift [32]uint32) {
 	for bit := range shift {
 		shift[bit] = wire.CRC(1<<bit, object.ZeroBlock[:]) ^ wire.CRC(0, object.ZeroBlock[:])
@@ -145,7 +150,7 @@ var blockShift = sync.OnceValue(func() (shift [32]uint32) {
 	return shift
 })
 
-// runWriter gathers pieces that follow each other.
+// runWriter gathers adjacent pieces.
 type runWriter struct {
 	file disk.File
 	buf  []byte

@@ -8,15 +8,16 @@ import (
 	"trinas/replica/volume/internal/extent"
 )
 
-// inode is one file of the volume. Only Apply changes it, under Volume.mu; but for named, which Paths may repair.
+// inode is one file of the volume. Only Apply changes it, under Volume.mu, except that Paths may correct
+// named.
 type inode struct {
 	id         FileID
 	gen        uint32
 	typ        FileType
-	exclusive  bool   // made by an Exclusive Create, with verifier
+	exclusive  bool   // created by an Exclusive Create, with verifier
 	mode       uint16 // 07777
 	nlink      uint32
-	shrinks    uint32 // counts truncations and punches, so that a read that ran beside one sees it; not saved
+	shrinks    uint32 // counts truncations and punches, so that a concurrent read notices them; not saved
 	uid, gid   uint32
 	size       uint64 // Regular
 	rdev       [2]uint32
@@ -24,10 +25,10 @@ type inode struct {
 	mtime      int64
 	ctime      int64
 	verifier   uint64  // kept as long as the file
-	target     *string // SymLink; few are, and all others are 8 bytes smaller
+	target     *string // SymLink; a pointer saves 8 bytes in all other inodes
 	dir        *directory
 	ext        extent.Map // Regular, without top
-	top        *layer     // Regular, once there was a snapshot or clone of it: has ext's place
+	top        *layer     // Regular; it replaces ext once the file has had a snapshot or a clone
 	fence      *fence     // of an image that was activated, else nil; replaced, never changed
 	prev, next *inode     // by id; see table
 	named      place      // one of its names, as a hint; not saved
@@ -53,9 +54,9 @@ func (in *inode) attr() Attr {
 	return a
 }
 
-// stamp returns the ctime of an operation that changes the file: the operation's time, or just
-// after the last change when that is not later: a clock was ahead. NFS clients take attributes whose
-// ctime went back for old ones and ignore them, and one whose ctime did not move for unchanged.
+// stamp returns the ctime for an operation that changes the file. That is the operation's time, or just after
+// the last change if a clock was ahead. NFS clients ignore attributes whose ctime has gone back, and regard a
+// file with the same ctime as unchanged.
 func (in *inode) stamp(now int64) int64 {
 	if now <= in.ctime && in.ctime < math.MaxInt64 {
 		return in.ctime + 1
@@ -63,9 +64,9 @@ func (in *inode) stamp(now int64) int64 {
 	return now
 }
 
-// shown returns the time that mtime and atime get from an operation that gives the file this ctime. rsync and
-// incremental backups go by mtime: one that stayed in the future would hide each later change from them. Operations of
-// older versions have it so (opVersion), and every replica has to agree.
+// shown returns the mtime and atime for an operation that gives the file this ctime. rsync and incremental
+// backups rely on mtime, so one that stayed in the future would hide all later changes from them. Operations
+// of older versions (opVersion) keep that behaviour, because all replicas have to agree.
 func (op *Op) shown(ctime int64) int64 {
 	if op.exact {
 		return op.Time
@@ -82,7 +83,7 @@ func (in *inode) changed(op *Op) {
 // touched marks the inode as changed.
 func (in *inode) touched(op *Op) { in.ctime = in.stamp(op.Time) }
 
-// before remembers what an operation is about to change.
+// before records the attributes that an operation is about to change.
 func (in *inode) before() WCC {
 	a := in.attr()
 	return WCC{
@@ -91,11 +92,11 @@ func (in *inode) before() WCC {
 	}
 }
 
-// table holds the inodes by id, and in a list in order of id. New ids are larger than all others,
-// so that the list never needs sorting: the checkpoint and the digest walk it.
+// table holds the inodes in a map by ID, and in a list in order of ID, which the checkpoint and the digest
+// walk. New IDs are larger than all others, so the list never needs sorting.
 type table struct {
 	inodes      map[FileID]*inode
-	most        int // that inodes has held since it was made
+	most        int // the largest size of inodes since it was created
 	first, last *inode
 	blocks      uint64 // allocated blocks of all objects
 	newest      int64  // no inode has a later ctime
@@ -106,15 +107,15 @@ type table struct {
 	layers map[ObjectID]*layer // nil without any
 	order  []*layer            // by id
 	snaps  []*snapshot         // the oldest first
-	letGo  uint64              // counts what ceases to use a layer, which may be work for GCTasks; not saved
+	letGo  uint64              // counts the users that layers have lost, which may give GCTasks work; not saved
 }
 
-// minShrink is the size from which on a table is worth to be made smaller.
+// minShrink is the smallest table that is worth shrinking.
 const minShrink = 4096
 
 func newTable() table { return table{inodes: make(map[FileID]*inode)} }
 
-// add puts in behind all others; its id is larger than theirs.
+// add appends an inode, whose ID must be larger than all others.
 func (t *table) add(in *inode) {
 	t.inodes[in.id] = in
 	t.most = max(t.most, len(t.inodes))
@@ -130,7 +131,7 @@ func (t *table) add(in *inode) {
 	t.newest = max(t.newest, in.ctime)
 }
 
-// stamped notes that inodes may get the ctime of an operation of this time.
+// stamped records that inodes may get their ctime from an operation with this time.
 func (t *table) stamped(now int64) {
 	t.changed = now
 	if now <= t.newest && t.newest < math.MaxInt64 {
@@ -155,8 +156,8 @@ func (t *table) remove(in *inode) {
 	t.blocks -= in.ext.Blocks
 	t.setFence(in, nil)
 	t.hide(in)
-	// A map never shrinks: one that is created again gives the space for removed files back. It costs one
-	// step for every three removals or more.
+	// A Go map never shrinks, so a new one reclaims the memory of removed files. That costs at most one step
+	// for every three removals.
 	if t.most >= minShrink && len(t.inodes) <= t.most/4 {
 		smaller := make(map[FileID]*inode, len(t.inodes))
 		maps.Copy(smaller, t.inodes)

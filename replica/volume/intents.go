@@ -11,8 +11,9 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// A crash between an indirect write and its indirect entry leaves bytes in a hole, of which nothing knows. So a part of an object is claimed before anything is
-// written indirectly there, by an empty file: claims/<object, 16 hex>-<number of the part>. A start clears the holes of what is claimed.
+// A crash between an indirect write and its indirect entry leaves unrecorded bytes in a hole. So a part of an
+// object is claimed before any indirect write goes there. A claim is an empty file: claims/<object, 16
+// hex>-<number of the part>. A start clears the holes in all claimed parts.
 const (
 	claimsDir  = "claims"
 	claimName  = "%016x-%d"
@@ -28,9 +29,9 @@ func (c writeIntent) path() string {
 	return fmt.Sprintf(claimsDir+"/"+claimName, uint64(c.object), c.part)
 }
 
-// claims are those that are durable.
+// claims holds the durable claims.
 type claims struct {
-	gate  chan struct{}          // holds one element while they are used, I/O and all
+	gate  chan struct{}          // a lock that is also held during I/O
 	until map[writeIntent]uint64 // a checkpoint that holds this entry ends it
 }
 
@@ -86,8 +87,9 @@ func (v *Volume) release(index uint64) error {
 	return nil
 }
 
-// RecoverIntents comes between Open and the first Plan or Apply, with the indirect entries that the log holds behind Applied, and its last index. What it
-// takes away of other entries' bytes, they bring again.
+// RecoverIntents must be called after Open, and before the first Plan or Apply. It gets the log's indirect
+// entries after Applied, and the log's last index. If it removes bytes of other entries, their replay writes
+// them again.
 func (v *Volume) RecoverIntents(indirectEntries []Entry, last uint64) error {
 	s := &v.indirectWrites
 	s.barrier, s.last = last, last
@@ -121,7 +123,7 @@ func (v *Volume) RecoverIntents(indirectEntries []Entry, last uint64) error {
 		}
 		v.claims.until[c] = max(last, 1)
 	}
-	return v.fs.SyncDir(claimsDir) // the last run may not have come to that
+	return v.fs.SyncDir(claimsDir) // the last run may have ended before this sync
 }
 
 // clearHoles punches the blocks in bytes [off, end) of an object that neither the table has nor kept.

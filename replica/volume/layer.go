@@ -5,40 +5,44 @@ import (
 	"trinas/replica/volume/internal/extent"
 )
 
-// ObjectID names an object: the file on the disk that holds bytes of the volume's files. A file has one with its own
-// id. Once there is a snapshot or a clone of it, it continues in another one, whose id never was a file's (newObject).
+// ObjectID names an object, which is a file on the disk that holds data of the volume's files. A file's first
+// object has the file's ID. After a snapshot or a clone, the file continues in another object, whose ID was
+// never that of a file (newObject).
 type ObjectID = FileID
 
-// newObject returns the id of the nth object, from 1 on, that the entry at index makes. An index stays below 2^48.
+// newObject returns the ID of the nth object that the entry at index creates. n counts from 1, and an index
+// stays below 2^48.
 func newObject(index uint64, nth int) ObjectID { return ObjectID(index | uint64(nth)<<48) }
 
 // objectIndex returns the index of the entry that created an object.
 func objectIndex(id ObjectID) uint64 { return uint64(id) & (1<<48 - 1) }
 
-// layer is one object of a file that has, or had, snapshots or clones. A file shows its top: blocks that the top has, and
-// through all others what lies below. Only the top of a file is written to; the layers below it are shared and frozen.
-// A block of a layer is data, or zeros whatever is below, or absent. That the table says, never the object: it holds zeros
-// in all blocks that are not data, as every object does (DESIGN.md, Invariants).
+// layer is one object of a file that has, or had, snapshots or clones. A file shows the blocks of its top
+// layer, and the layers below wherever the top has none. Only the top is written to. The layers below it are
+// shared and frozen. Each block of a layer is data, or zeros that hide the layers below, or absent. Only the
+// table records which. Like every object, a layer holds zeros in all blocks that are not data (DESIGN.md,
+// Invariants).
 type layer struct {
 	id    ObjectID
 	ext   extent.Map // blocks that are data
-	zeros extent.Map // blocks that are zeros; those that nothing lies below are absent instead
-	below *layer     // nil: nothing, zeros
-	reach uint64     // bytes of below that show: a file that was cut and has grown again does not get back what it had
-	shown uint64     // blocks that are data here, or in what shows from below; counted while a file or a snapshot has it
-	moved uint64     // index of the last entry that has freed blocks and noted no change of theirs, or changed what shows from below
+	zeros extent.Map // blocks that are zeros; where nothing lies below, they are absent instead
+	below *layer     // nil: none, which reads as zeros
+	reach uint64     // the bytes of below that show, so that a file that is truncated and grows again does not get its old data back
+	shown uint64     // the blocks of data that it shows, including those from below; maintained while a file or a snapshot uses it
+	moved uint64     // the index of the last entry that has freed blocks without recording that in their extents, or has changed what shows from below
 
 	// Not saved.
-	above []*layer // those that have it right below them, by id
-	users int      // layers right above it, snapshots, and the file that it is the top of
-	file  *inode   // that one
-	frees uint32   // counts what frees blocks, so that a read that ran beside it sees it
+	above []*layer // the layers directly above it, by ID
+	users int      // the layers directly above it, its snapshots, and the file whose top it is
+	file  *inode   // that file
+	frees uint32   // counts the entries that free blocks, so that a concurrent read notices them
 }
 
-// wholeReach: all of what lies below shows. Past the size that a file had when it got a new top there is nothing.
+// wholeReach means that all of the layer below shows. That has no data beyond the size that the file had when
+// it got its new top.
 const wholeReach = MaxFileBytes
 
-// blockState is what a layer has of a block.
+// blockState is the state of a block in a layer.
 type blockState uint8
 
 const (
@@ -47,7 +51,8 @@ const (
 	blockZeros
 )
 
-// run returns the state of the block, and up to where, at most to end, those behind it have the same: a part of them at least.
+// run returns the state of a block, and a position up to which the following blocks have the same state. That
+// is at most end, and may be before the state changes.
 func (l *layer) run(block, end uint64) (stop uint64, state blockState) {
 	num := uint32(block / extent.Blocks)
 	e, z := l.ext.Find(num), l.zeros.Find(num)
@@ -66,15 +71,15 @@ func (l *layer) run(block, end uint64) (stop uint64, state blockState) {
 	return start + uint64(to), blockAbsent
 }
 
-// part is a run of bytes that one object has; of is nil where they are zeros.
+// part is a run of bytes in one object. of is nil for zeros.
 type part struct {
 	off, end uint64
 	of       *layer
-	id       ObjectID // and the next as of has it when the part is found
+	id       ObjectID // this field and the next are copied from of when the part is found
 	frees    uint32
 }
 
-// parts appends where the bytes [off, end) are, in order. A nil layer is all zeros.
+// parts appends the parts that hold the bytes [off, end), in order. A nil layer is all zeros.
 func (l *layer) parts(to []part, off, end uint64) []part {
 	for off < end && l != nil {
 		stop, state := l.run(off/disk.BlockBytes, extent.BlocksOf(end))
@@ -94,7 +99,7 @@ func (l *layer) parts(to []part, off, end uint64) []part {
 	return join(to, part{off: off, end: end})
 }
 
-// join appends a part, to the last one if it continues with it.
+// join appends a part, or extends the last one if they are contiguous.
 func join(to []part, p part) []part {
 	if p.off >= p.end {
 		return to
@@ -106,7 +111,8 @@ func join(to []part, p part) []part {
 	return append(to, p)
 }
 
-// count returns how many of the blocks that start in bytes [off, end) are no holes; off is a multiple of the block size.
+// count returns how many of the blocks that start in the bytes [off, end) hold data. off is a multiple of the
+// block size.
 func (l *layer) count(off, end uint64) (blocks uint64) {
 	for off < end && l != nil {
 		stop, state := l.run(off/disk.BlockBytes, extent.BlocksOf(end))
@@ -130,7 +136,7 @@ func (l *layer) put(first, end uint64, hole bool, index uint64) {
 	}
 }
 
-// set is put of a layer of which nobody asks how much it shows.
+// set is put without the update of shown.
 func (l *layer) set(first, end uint64, hole bool, index uint64) {
 	l.ext.Set(first, end, !hole, index)
 	if hole && l.below != nil {
@@ -140,13 +146,13 @@ func (l *layer) set(first, end uint64, hole bool, index uint64) {
 	}
 }
 
-// cut frees everything from byte size on, of what was size was; what is below shows no further than to there from now on.
+// cut truncates the layer from the size was to size. From now on, the layer below shows only up to there.
 func (l *layer) cut(size, was, index uint64) {
 	l.shown -= l.count(extent.BlocksOf(size)*disk.BlockBytes, was)
 	l.limit(size, index)
 }
 
-// limit is cut of a layer of which nobody asks how much it shows.
+// limit is cut without the update of shown.
 func (l *layer) limit(size, index uint64) {
 	l.ext.Cut(size, index)
 	l.zeros.Cut(size, index)
@@ -164,7 +170,7 @@ func (in *inode) object() ObjectID {
 	return in.id
 }
 
-// blocks returns what that object has.
+// blocks returns the block map of that object.
 func (in *inode) blocks() *extent.Map {
 	if in.top != nil {
 		return &in.top.ext
@@ -172,8 +178,8 @@ func (in *inode) blocks() *extent.Map {
 	return &in.ext
 }
 
-// used returns how many blocks of the file are no holes, whichever object has them. Programs such as tar take a file for empty
-// that has none.
+// used returns the number of the file's blocks that hold data, in any object. Programs such as tar regard a
+// file without blocks as empty.
 func (in *inode) used() uint64 {
 	if in.top != nil {
 		return in.top.shown
@@ -181,7 +187,7 @@ func (in *inode) used() uint64 {
 	return in.ext.Blocks
 }
 
-// holds reports whether one of the file's blocks that start in bytes [from, to) is no hole.
+// holds reports whether any of the file's blocks that start in the bytes [from, to) holds data.
 func (in *inode) holds(from, to uint64) bool {
 	if in.top != nil {
 		from = extent.BlocksOf(from) * disk.BlockBytes
@@ -190,8 +196,8 @@ func (in *inode) holds(from, to uint64) bool {
 	return in.ext.AnyAllocated(from, to)
 }
 
-// next returns the first run of blocks at or after block from that are no holes, within one extent; first is end when there is none.
-// It stops looking at block limit.
+// next returns the first run of data blocks at or after block from, within one extent. first equals end if
+// there is none. It stops searching at block limit.
 func (l *layer) next(from, limit uint64) (first, end uint64) {
 	for {
 		near := limit

@@ -2,7 +2,8 @@ package volume
 
 import "trinas/replica/volume/internal/wire"
 
-// appendLater appends what stands behind the groups of operations that came after the first release, as Encode says.
+// appendLater appends the fields of the operations that were added after the first release. Encode has the
+// layout.
 func (op *Op) appendLater(b []byte) []byte {
 	switch op.Kind {
 	case Snapshot, Rollback, DeleteSnapshot:

@@ -9,8 +9,8 @@ import (
 // layered reports whether the table has anything that a version without snapshots does not know.
 func (t *table) layered() bool { return len(t.layers)+len(t.snaps) > 0 }
 
-// appendLayers appends what the image has of snapshots and clones: nothing, as long as there are none, so that an older
-// version can read it. "extents" are as an inode has them:
+// appendLayers appends the image's section for snapshots and clones. Without any, it appends nothing, so that
+// an older version can read the image. "extents" are encoded as for an inode:
 //
 //	layers 4, each, by id:
 //	    id 8, below 8 (0: none), reach 8, shown 8, moved 8, extents of data, extents of zeros
@@ -87,7 +87,8 @@ func (d *tableDecoder) decodeLayers(t *table) {
 	}
 }
 
-// checkLayers makes sure that a file alone writes to its top, that no two use one object, and that no read goes in circles.
+// checkLayers checks that each top belongs to one file, that no two layers share an object, and that the
+// layers have no cycle.
 func (t *table) checkLayers() error {
 	for _, l := range t.order {
 		in := t.inodes[l.id]
@@ -105,7 +106,7 @@ func (t *table) checkLayers() error {
 	return nil
 }
 
-// use returns a layer that something uses.
+// use returns a layer, and counts one more user of it.
 func (d *tableDecoder) use(t *table, id ObjectID) *layer {
 	l := t.layers[id]
 	if l == nil {

@@ -33,7 +33,7 @@ func compareLayerID(l *layer, id ObjectID) int { return cmp.Compare(l.id, id) }
 // can be seen only through the layers above it.
 func (l *layer) isVisible() bool { return l.users > len(l.above) }
 
-// dropLayer takes a layer out, whose blocks are gone or another's.
+// dropLayer removes a layer whose blocks were freed, or now belong to another one.
 func (t *table) dropLayer(id ObjectID) {
 	if l := t.layers[id]; l.below != nil {
 		l.below.above = slices.DeleteFunc(l.below.above, func(other *layer) bool { return other == l })
@@ -50,7 +50,7 @@ func (t *table) layerAt(id ObjectID) (at int, found bool) {
 	return slices.BinarySearchFunc(t.order, id, compareLayerID)
 }
 
-// object returns what an object has by the table, nil if there is none.
+// object returns an object's block map, or nil if the table has no such object.
 func (t *table) object(id ObjectID) *extent.Map {
 	if l := t.layers[id]; l != nil {
 		return &l.ext
@@ -61,14 +61,14 @@ func (t *table) object(id ObjectID) *extent.Map {
 	return nil
 }
 
-// row is what the table has by one number: a file, a layer, or both. They need not belong together.
+// row has the file and the layer with one ID. Either may be missing, and they need not belong together.
 type row struct {
 	id ObjectID
 	in *inode
 	l  *layer
 }
 
-// ext returns what the row's object has: nil for none.
+// ext returns the block map of the row's object, or nil if it has none.
 func (r row) ext() *extent.Map {
 	switch {
 	case r.l != nil:
@@ -110,12 +110,12 @@ func (t *table) over(id ObjectID, below *layer, index uint64) *layer {
 	return l
 }
 
-// show makes a layer the top of a file, instead of what it had.
+// show replaces the top of a file.
 func (t *table) show(in *inode, l *layer) {
 	t.hide(in)
 	in.top, l.file = l, in
 	l.users++
-	in.shrinks++ // a read that has begun before is done again
+	in.shrinks++ // a read in progress starts again
 }
 
 // hide takes the top of a file away, if it has one.
@@ -133,15 +133,15 @@ func (t *table) release(l *layer) {
 	t.letGo++
 }
 
-// freeze returns a layer that holds what the file does now, and continues so. The file itself continues in a new one of that id; one that
-// was not changed since it last got one stays in it.
+// freeze returns a frozen layer with the file's current content. The file continues in a new layer with that
+// ID, unless it has not changed since it got its present one.
 func (t *table) freeze(in *inode, id ObjectID, index uint64) *layer {
 	l := in.top
 	switch {
 	case l == nil:
 		l = t.firstLayer(in)
 	case l.below != nil && l.ext.Empty() && l.zeros.Empty() && l.reach == wholeReach:
-		l.below.shown = l.shown // which nobody had counted if the one below was cut for it (cutBelow)
+		l.below.shown = l.shown // that count is outdated if cutBelow has truncated the layer
 		return l.below
 	}
 	t.show(in, t.over(id, l, index))
@@ -156,9 +156,9 @@ func (t *table) firstLayer(in *inode) *layer {
 	return l
 }
 
-// depth returns how many layers lie over each other, from l down.
+// depth returns the number of layers from l down.
 func (l *layer) depth() (n int) {
-	for ; l != nil && n <= MaxLayers; l = l.below { // a table that is being read may have a circle
+	for ; l != nil && n <= MaxLayers; l = l.below { // a table that is being decoded may have a cycle
 		n++
 	}
 	return n

@@ -29,15 +29,15 @@ func (v *Volume) create(index, term uint64, op *Op, r *Result) {
 	}
 	dir.changed(op)
 
-	// Mode is set already; owner and group are root's to give, others' are left aside as the
-	// kernel's server does.
+	// The mode is set already. Only root may choose the owner and the group. Like the kernel's server, this
+	// ignores them for other users.
 	set := op.Set
 	set.Mode = nil
 	if !op.Cred.root() {
 		set.UID, set.GID = nil, nil
 	}
 	if in.typ != Regular || value(set.Size) == 0 {
-		set.Size = nil // it is so already
+		set.Size = nil // it has that size already
 	}
 	if op.Kind == Create && op.How == Exclusive {
 		set = SetAttrs{}
@@ -64,12 +64,12 @@ func checkCreate(op *Op, dir *inode) Errno {
 		return e
 	}
 	if op.Kind == Symlink && !dir.permits(&op.Cred, mayWrite) {
-		return EACCES // for this one the kernel's server asks before it looks
+		return EACCES // the kernel's server checks this permission before it looks the name up
 	}
 	return OK
 }
 
-// checkNew checks whether what is not there yet may be made.
+// checkNew checks whether a file with a new name may be created.
 func checkNew(op *Op, dir *inode) Errno {
 	set := &op.Set
 	switch {
@@ -97,10 +97,11 @@ func checkTarget(target string) Errno {
 	return OK
 }
 
-// InUse reports whether the name of an Exclusive Create has a file that was given content or attributes since it was made. Its
-// verifier tells nothing then, as with Linux' server (fs/nfsd/nfs3proc.c): who made the file has had the answer, and verifiers, which
-// Linux makes of the time since its start and a process id, come again. The primary proposes a Guarded Create instead, because
-// createExisting must come to the same on replicas of every release.
+// InUse reports whether the name of an Exclusive Create belongs to a file whose content or attributes have
+// changed since its creation. As in Linux's server (fs/nfsd/nfs3proc.c), the verifier then proves nothing:
+// the file's creator has received its reply, and verifiers repeat, because Linux derives them from its uptime
+// and a process ID. The primary proposes a Guarded Create instead, because createExisting must give the same
+// result in every release.
 func (v *Volume) InUse(op *Op) bool {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -112,8 +113,8 @@ func (v *Volume) InUse(op *Op) bool {
 	return in != nil && (in.size > 0 || in.mode != 0 || in.atime != in.ctime || in.mtime != in.ctime)
 }
 
-// createExisting answers a creation of a name that exists. Unchecked, what is no regular file is
-// given as it is, as the kernel's server does: the client then finds that it cannot open it so.
+// createExisting answers the creation of an existing name. Like the kernel's server, an Unchecked creation
+// returns a file of another type unchanged. The client's open then fails.
 func (v *Volume) createExisting(index uint64, op *Op, child *inode, r *Result) {
 	switch {
 	case op.Kind != Create || op.How == Guarded:
@@ -141,7 +142,7 @@ func (v *Volume) createExisting(index uint64, op *Op, child *inode, r *Result) {
 	r.Obj.After = child.attr()
 }
 
-// newInode makes the inode of a new file: owner, group and mode as fs/inode.c inode_init_owner.
+// newInode creates the inode of a new file. Its owner, group and mode follow inode_init_owner in fs/inode.c.
 func newInode(index, term uint64, op *Op, dir *inode) *inode {
 	in := &inode{
 		id: FileID(index), gen: uint32(term), nlink: 1,
@@ -171,7 +172,8 @@ func newInode(index, term uint64, op *Op, dir *inode) *inode {
 			in.rdev = op.Rdev
 		}
 	}
-	// Nobody makes a program that runs with a group he is not in (fs/inode.c mode_strip_sgid).
+	// A user may not create a program that runs with a group that the user is not in (fs/inode.c,
+	// mode_strip_sgid).
 	if in.typ != Directory && inherits && in.mode&modeGrpExec != 0 &&
 		!op.Cred.root() && !op.Cred.member(in.gid) {
 		in.mode &^= modeSetGID
@@ -227,7 +229,7 @@ func checkRemoveName(op *Op, dir *inode) Errno {
 	return checkName(&op.Cred, dir, op.Name)
 }
 
-// unlink takes a link away from child, whose name was in dir; with the last one the file goes.
+// unlink removes the link to child whose name was in dir. The last link removes the file.
 func (v *Volume) unlink(op *Op, dir, child *inode) {
 	if child.typ == Directory {
 		child.nlink = 0
@@ -273,7 +275,7 @@ func (v *Volume) rename(op *Op, r *Result) {
 	old := v.table.inodes[to.dir.lookup(op.Name2)]
 	r.Err = v.checkMove(op, from, to, child, old)
 	if r.Err == EFENCED && !child.fence.denies(op.Node) {
-		r.Obj = old.before() // what is refused is the image that stands there
+		r.Obj = old.before() // the refusal is about the image at the target
 	}
 	if r.Err != OK || child == old {
 		return // two names of one file: nothing to do
@@ -316,7 +318,7 @@ func checkRename(op *Op, from, to *inode) Errno {
 	return first(checkName(c, from, op.Name), checkName(c, to, op.Name2))
 }
 
-// checkMove checks whether child may go from one directory to another and take old's place.
+// checkMove checks whether child may move from one directory to another, and replace old.
 func (v *Volume) checkMove(op *Op, from, to, child, old *inode) Errno {
 	c := &op.Cred
 	switch {

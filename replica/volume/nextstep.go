@@ -221,7 +221,7 @@ func (v *Volume) mergeSteps(id ObjectID, local bool, most int, maxBytes uint64) 
 // moveStep returns the Merge for the first extent from num on that a layer has anything of, or nil.
 func (v *Volume) moveStep(id ObjectID, num uint32) (op *Op, err error) {
 	var e extent.Extent
-	err = v.look(func() (parts []part) {
+	err = v.readStable(func() (parts []part) {
 		up := v.table.layers[id]
 		if op = nil; up == nil {
 			return nil

@@ -10,8 +10,8 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// noteFile keeps the last VerifyNote as of the checkpoint: its CRC-32C, then its bytes. It is no part
-// of the state: a replica without it, or with an older one, asks the others.
+// noteFile holds the last VerifyNote as of the checkpoint: its CRC-32C, and then its bytes. It is not part of
+// the replicated state. A replica that lacks it, or has an older one, asks the others.
 const (
 	noteFile = "verified"
 	noteNew  = "verified.new"
@@ -30,8 +30,8 @@ func (v *Volume) Note() []byte {
 	return slices.Clone(v.note.data)
 }
 
-// readNote reads the file. What cannot be read is as good as none: the others have it, or the next
-// verification writes it.
+// readNote reads the file, and treats an unreadable one as missing. The other replicas have the note, or the
+// next verification writes one.
 func (v *Volume) readNote() {
 	b, err := disk.ReadFile(v.fs, noteFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -48,8 +48,8 @@ func (v *Volume) readNote() {
 	v.note.data, v.noteOnDisk = b[4:], b
 }
 
-// saveNote writes a note that is newer than the file. The caller holds the gate, and the checkpoint
-// that it belongs to is written: the log gives back what is newer.
+// saveNote writes a note that is newer than the file. The caller holds the gate, and has written the
+// checkpoint that the note belongs to. A replay of the log restores a newer note.
 func (v *Volume) saveNote() error {
 	v.mu.RLock()
 	n := v.note

@@ -8,20 +8,20 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// ID names a volume: the index, in the cluster group's log, of the entry that created it.
-// It is also the id of the volume's Raft group and the NFS fsid. Never used again.
+// ID names a volume. It is the index of the entry in the cluster group's log that created the volume, so it
+// is never reused. It is also the ID of the volume's Raft group, and the NFS fsid.
 type ID uint64
 
-// FileID names a file of a volume: the index, in the volume's log, of the entry that created it.
-// Never used again within a volume. RootID is the volume's root directory.
+// FileID names a file of a volume. It is the index of the entry in the volume's log that created the file, so
+// it is never reused within a volume.
 type FileID = object.ID
 
-// RootID is the root directory of every volume, made by the volume's first checkpoint (index 1).
+// RootID is the root directory of every volume. The volume's first checkpoint (index 1) creates it.
 const RootID FileID = 1
 
-// Handle names a file for ever, on every node, across restarts and changes of primary. Gen is
-// the term in which the file was created: it tells apart two files with one id should a volume
-// ever be restored to an earlier log.
+// Handle names a file permanently, on every node, across restarts and changes of primary. Gen is the term in
+// which the file was created. It distinguishes two files with the same ID if a volume is ever restored to an
+// earlier log.
 type Handle struct {
 	Volume ID
 	File   FileID
@@ -40,10 +40,10 @@ const (
 	Read     Kind = 5 // File, Offset, Count
 	ReadDir  Kind = 6 // File, Offset (cookie; 0: start), Count (most entries), Size (most bytes of names and 200 per entry)
 	FSStat   Kind = 7 // File
-	Commit   Kind = 8 // File: attributes, for a caller who may write. There is nothing to wait for: every write that was answered is durable on a majority
-	ReadMap  Kind = 9 // File, Offset, Count (0: up to the file's end): which of these bytes are no holes; the result's Data is for DecodeMap. Not before every replica knows DisksOp
+	Commit   Kind = 8 // File: its attributes, for a caller who may write. It need not wait, because every acknowledged write is durable on a majority
+	ReadMap  Kind = 9 // File, Offset, Count (0: up to the file's end): which of these bytes hold data (DecodeMap). Every replica must know DisksOp
 
-	ReadSnapshot Kind = 10 // File (it may be gone), Name, Offset, Count: as Read, but without attributes. Only root may
+	ReadSnapshot Kind = 10 // File (it may be removed), Name, Offset, Count: like Read, but without attributes, and only for root
 
 	// Mutations: one log entry each.
 	SetAttr Kind = 32 // File, Set, Guard
@@ -57,20 +57,21 @@ const (
 	Rename  Kind = 40 // File (from directory), Name, File2 (to directory), Name2, Trash
 	Link    Kind = 41 // File (the file), File2 (directory), Name2
 
-	// An image is written only from the nodes that have activated it (fence.go). The primary fills in
-	// Nodes as it proposes: those in touch, and of them only the given ones if any are. Neither changes attributes.
+	// An image is written only from the nodes that have activated it (fence.go). When the primary proposes an
+	// Activate, it sets Nodes to the reachable nodes, or to those among them that the caller has given.
+	// Neither operation changes attributes.
 	Activate   Kind = 42 // File (an image), Node, Nodes
 	Deactivate Kind = 43 // File, Node
 
-	// What replicas hold is compared at one place of the log (verify.go). Only Repair changes anything,
-	// and it only the objects of Nodes.
+	// Replicas are compared at one position of the log (verify.go). Only Repair changes anything, and only
+	// the objects on Nodes.
 	VerifyRange Kind = 44 // File, Offset, Count: the extents from there on, of at most Count allocated bytes
 	VerifyTable Kind = 45 // File, Count: at most Count inodes from File on; File 0: the remembered replies
-	VerifyNote  Kind = 46 // Data: how far a verification is, for whoever leads next
+	VerifyNote  Kind = 46 // Data: the progress of a verification, for the next leader
 	Repair      Kind = 47 // File, Offset (an extent), Verifier (index of the VerifyRange that found it), Nodes, Data (zeros follow it)
 
-	// Snapshots and clones (snapshot.go). All of Files, or none; then the result's Obj is the one that is why. Not before every
-	// replica knows LayersOp.
+	// Snapshots and clones (snapshot.go). They change all of Files, or none. After a failure, the result's
+	// Obj is the file that caused it. Every replica must know LayersOp.
 	Snapshot       Kind = 48 // Files, Name
 	Rollback       Kind = 49 // Files, Name: each becomes what it was at the snapshot of that name
 	DeleteSnapshot Kind = 50 // Files, Name
@@ -80,28 +81,30 @@ const (
 	FreeLayer Kind = 52 // File (an object), Offset
 	Merge     Kind = 53 // File (an object), Offset (an extent), Verifier (the index as of which Data was read), Data
 
-	// A disk that its guest has without NFS (attachment.go, hole.go). Not before every replica knows DisksOp.
+	// Disks that guests use over NBD (attachment.go, hole.go). Every replica must know DisksOp.
 	Attach     Kind = 54 // File (an image that is active on Node), Node, Others; the result's Verifier is the new attachment
 	Deallocate Kind = 55 // File, Offset, Count: whole blocks, the last one up to the file's end, become holes
 
-	// Merges that each replica copies from its own disk (localmerge.go). Not before every replica knows LocalMergeOp.
+	// Merges that each replica copies from its own disk (localmerge.go). Every replica must know
+	// LocalMergeOp.
 	LocalMerge Kind = 56 // as Merge, but Data has the blocks' checksums instead of their bytes
 	FreezeTop  Kind = 57 // File (an object): its file continues in a new layer, as after a snapshot
 )
 
-// FileRef names a file of several. Path is where it is, from the volume's root, for people: a Snapshot keeps it.
+// FileRef names one of several files. Path is its path from the volume's root, which a Snapshot keeps for
+// display.
 type FileRef struct {
 	File FileID
 	Gen  uint32
 	Path string
 }
 
-// Fill is what Prepare adds to a Write: the rest of the blocks that it writes in part, if they lie in objects that are not
-// written to any more. Apply could not read them there: at a replay they may be gone.
+// Fill is the data that Prepare adds to a Write: the rest of its partly written blocks, if those lie in
+// frozen layers. Apply cannot read them there, because during a replay they may be gone.
 type Fill struct {
 	At   uint64 // the index as of which it was read
 	Head []byte // of the first block, up to Offset
-	Tail []byte // of the last block, behind Data
+	Tail []byte // of the last block, after Data
 }
 
 // Mutates reports whether k goes through the log.
@@ -118,7 +121,7 @@ const (
 	TargetBytes  = 4095
 	MaxFileBytes = extent.MaxObjectBytes
 	MaxIOBytes   = 1 << 20 // most bytes of one Read or Write
-	MaxHoleBytes = 1 << 27 // most bytes of one Deallocate: the file system frees some 1,000 pieces a millisecond, and all others wait
+	MaxHoleBytes = 1 << 27 // most bytes of one Deallocate: the file system frees about 1,000 pieces a millisecond, while other entries wait
 	MaxLinks     = 65000   // of a file: ext4's EXT4_LINK_MAX; subdirectories are not bounded, as with its dir_nlink
 )
 
@@ -141,7 +144,7 @@ type How uint8
 const (
 	Unchecked How = 0 // an existing regular file is kept; of Set only the size is applied to it
 	Guarded   How = 1 // EEXIST
-	Exclusive How = 2 // EEXIST, unless the existing file was made with the same Verifier, and is as it was made (InUse)
+	Exclusive How = 2 // EEXIST, unless the existing file was created with the same Verifier, and is unchanged (InUse)
 )
 
 // RequestID tells a retransmission from a new request. Client is a hash of the gateway's node,
@@ -152,8 +155,8 @@ type RequestID struct {
 	XID, Sum uint32
 }
 
-// Cred is who asks: the caller's AUTH_SYS identity (RFC 5531 appendix A). Groups has at most 16.
-// UID 0 passes every permission check, as root does on a local file system.
+// Cred is the caller's AUTH_SYS identity (RFC 5531 appendix A). Groups has at most 16 entries. UID 0 passes
+// every permission check, as root does on a local file system.
 type Cred struct {
 	UID, GID uint32
 	Groups   []uint32
@@ -178,20 +181,20 @@ type SetAttrs struct {
 	Atime, Mtime   int64
 }
 
-// Op is one operation on a volume: what the gateway sends to the primary, and, for a mutation,
-// what the log holds. Which fields count is said beside each Kind.
+// Op is one operation on a volume. The gateway sends it to the primary, and the log holds it if it is a
+// mutation. Each Kind lists the fields that it uses.
 type Op struct {
 	Kind     Kind
 	How      How
 	Type     FileType
 	Time     int64  // nanoseconds since 1970, by the primary's clock when it proposes
-	exact    bool   // mtime and atime are Time, whatever ctime is; set by Decode alone
+	exact    bool   // mtime and atime become Time, whatever ctime is; only Decode sets it
 	Node     uint16 // the node whose gateway sent the operation
 	ID       RequestID
 	Cred     Cred
 	File     FileID
 	File2    FileID
-	Gen      uint32 // File's generation, as its handle has it: another gives ESTALE
+	Gen      uint32 // File's generation from its handle; a mismatch gives ESTALE
 	Gen2     uint32 // File2's
 	Offset   uint64
 	Count    uint32
@@ -203,16 +206,16 @@ type Op struct {
 	Rdev     [2]uint32 // major, minor
 	Set      SetAttrs
 	Guard    *int64   // SetAttr: the ctime, nanoseconds since 1970, that the file must have
-	Nodes    []uint16 // Activate: the nodes that are in touch with the primary; Repair: those that write
+	Nodes    []uint16 // Activate: the nodes that the primary reaches; Repair: those that write
 	Data     []byte
 	Fill     *Fill     // Write; nil: it needs none
 	Attached bool      // Write, Deallocate: ID is of an attachment's change (Sender)
-	Others   []uint64  // Attach: the node's other attachments to the file that live on
+	Others   []uint64  // Attach: the node's other attachments to the file that are still open
 	Files    []FileRef // Snapshot, Rollback, DeleteSnapshot
 
-	// Bad makes a Write mark its blocks as bad: reads of them fail until they are written again. Only
-	// the length of Data counts. It covers whole blocks that begin within the file, whose size stays.
-	// Not before every replica knows BadBlocksOp.
+	// Bad makes a Write mark its blocks as bad, so that reads of them fail until they are written again. Only
+	// the length of Data counts. It covers whole blocks that begin within the file, and does not change the
+	// file's size. Every replica must know BadBlocksOp.
 	Bad bool
 
 	// Trash is the path of the name that a Remove removes or a Rename replaces. If it is set and that
@@ -220,25 +223,24 @@ type Op struct {
 	// sets it.
 	Trash string
 
-	// Room, when set, is the memory that Data is the end of: Data is Room[len(Room)-len(Data):]
-	// and at least MaxHeaderBytes stand before it. Encode then writes the header there, and the
-	// payload is not copied.
+	// Room, if set, is a buffer that ends with Data: Data is Room[len(Room)-len(Data):], after at least
+	// MaxHeaderBytes. Encode then writes the header into that buffer, and does not copy the payload.
 	Room []byte
 
-	// OnHold, when set, is called again and again while the volume has no primary and has had none
-	// for a while, by whoever brings the operation there. It returns whether to wait on; false is
-	// heeded only when sent is false: no node can have carried the operation out.
+	// OnHold, if set, is called repeatedly while the operation waits for a volume that has had no primary for
+	// a while. It returns whether to keep waiting. false takes effect only if sent is false, which means that
+	// no node can have carried the operation out.
 	OnHold func(sent bool) bool
 
-	// External: the change is of a client that can move between nodes. The primary answers EOVERTAKEN instead of proposing it where
-	// Volume.Overtaken says so. It is not encoded.
+	// External marks a change from a client that can move between nodes. If Volume.Overtaken reports it, the
+	// primary answers EOVERTAKEN instead of proposing it. It is not encoded.
 	External bool
 
 	// Abandoned, when set, is asked before each attempt to send the operation to its primary. True ends it with ErrAbandoned.
 	Abandoned func() bool
 }
 
-// ErrAbandoned: see Op.Abandoned. An earlier attempt may have been carried out.
+// ErrAbandoned is the result of Op.Abandoned. An earlier attempt may have been carried out.
 var ErrAbandoned = errors.New("the client may have abandoned the operation")
 
 // Errno is an operation's outcome, with Linux's numbers (the same on amd64 and arm64). 0 is
@@ -270,12 +272,12 @@ const (
 	ENOTSUPP     Errno = 524
 	ENOTSYNC     Errno = 522 // SetAttr: Guard does not match
 
-	// EFENCED is not Linux's: the file is an image that is active on other nodes than the one the
-	// operation came through. NFS clients are told NFS3ERR_IO.
+	// EFENCED is our own number. It means that the file is an image that is active on other nodes, but not on
+	// the one through which the operation came. NFS clients get NFS3ERR_IO.
 	EFENCED Errno = 1024
 
-	// EUNPREPARED: a Write needs another Fill than it has. Nothing has happened and nothing is remembered: its primary prepares and
-	// proposes it again.
+	// EUNPREPARED means that a Write needs another Fill. Nothing was changed or cached, and the primary
+	// prepares and proposes the write again.
 	EUNPREPARED Errno = 1025
 
 	// Limits of snapshots (Limit).
@@ -283,14 +285,17 @@ const (
 	ESNAPSHOTS Errno = 1027
 	EFULLTABLE Errno = 1028
 
-	// EDETACHED: the change came through an attachment that has ended, or after its answer was given. Nobody waits for its outcome.
+	// EDETACHED means that the change came through an attachment that has ended, or was already answered. No
+	// client waits for its outcome.
 	EDETACHED Errno = 1029
 
-	// EOVERTAKEN: an External change may be an old copy of one that its client has repeated through another node. Nothing has happened.
+	// EOVERTAKEN means that an External change may be an old copy of one that its client has repeated through
+	// another node. Nothing was changed.
 	EOVERTAKEN Errno = 1030
 )
 
-// Limit says which limit of snapshots an operation has met, and what to do; "" for other errors.
+// Limit describes the limit of snapshots that an operation has reached, and the next step. It returns "" for
+// other errors.
 func (e Errno) Limit() string {
 	switch e {
 	case ELAYERS:
@@ -318,44 +323,44 @@ type Attr struct {
 	Atime, Mtime, Ctime int64
 }
 
-// WCC is a file's weak cache consistency data (RFC 1813 §2.6, wcc_data): what it was before
-// the operation and is after it. Before counts only when the operation is a mutation.
+// WCC is a file's weak cache consistency data (RFC 1813 §2.6, wcc_data): its attributes before and after the
+// operation. Before is valid only for a mutation.
 type WCC struct {
-	Known                    bool // false: no attributes (the file is not there, or is not known yet)
+	Known                    bool // false: there are no attributes, because the file does not exist or is not known yet
 	HasBefore                bool
 	BeforeSize               uint64
 	BeforeMtime, BeforeCtime int64
 	After                    Attr
 }
 
-// DirEntry is one name of a directory. Cookie is its place: larger than every earlier entry's,
-// never used again in this directory, good while entries come and go.
+// DirEntry is one name of a directory. Cookie is its position. It is larger than that of every earlier entry,
+// is never reused in this directory, and stays valid while other entries change.
 type DirEntry struct {
 	Name   string
 	Cookie uint64
 	Attr   Attr
 }
 
-// Result is an operation's answer. Which fields count follows the operation as in RFC 1813.
+// Result is an operation's reply. Each operation sets the fields that it has in RFC 1813.
 type Result struct {
 	Err      Errno
-	Obj      WCC // the file named by File, or the one that Lookup found or a creation made; with EFENCED the image
+	Obj      WCC // the file named by File, or the one that was looked up or created; with EFENCED, the image
 	Dir      WCC // the directory of Name (for Rename: the from directory)
 	Dir2     WCC // the directory of Name2
 	Access   uint32
 	EOF      bool
-	Count    uint32 // Write: bytes written; Read: bytes read; Activate: 1 when it was active on Node before; Attach, refused: 1 when others have shut Node out
+	Count    uint32 // Write: bytes written; Read: bytes read; Activate: 1 if it was already active on Node; a refused Attach: 1 if Node is fenced
 	Verifier uint64 // ReadDir: the directory's cookie verifier; Attach: the attachment
 	Entries  []DirEntry
 	Space    Space
 	Data     []byte // Read: bytes; ReadLink: the target; ReadMap: for DecodeMap; Access: for DecodeFence
 }
 
-// Space is what FSStat answers: how much can still be written to the volume, and that with what its files take. Disks
-// of several sizes, and what else is on them, so make no volume look full that is not: an empty one is 0 % used. A
-// replica knows its volume alone (Query: FreeBytes is 0); its primary adds what a majority has space for.
+// Space is the reply to FSStat. Its total is the volume's used space plus what can still be written to it. So
+// an empty volume is 0 % used, whatever the sizes and the other contents of its disks. A replica knows only
+// the used space, so Query returns 0 in FreeBytes. The primary adds the space that a majority has.
 type Space struct {
-	TotalBytes uint64 `json:"total_bytes"` // used and free; at least a block: 0 is for who has not heard yet
+	TotalBytes uint64 `json:"total_bytes"` // used plus free; at least one block, because 0 means unknown
 	FreeBytes  uint64 `json:"free_bytes"`
 	Files      uint64 `json:"files"`
 }

@@ -10,20 +10,20 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// Versions of an encoded Op. A node that meets a newer one stops at that entry and says so; fields are only
-// ever added with a new version.
+// The versions of an encoded Op. A node that meets a newer one stops at that entry, and reports that. Every
+// new field needs a new version.
 const (
 	opVersion = 1
-	// ExactOp has the same bytes, and Op.exact. The primary makes it of the other one, when it matters and all
-	// replicas know it (StampTime).
+	// ExactOp has the same encoding, and sets Op.exact. The primary changes an operation to it when that
+	// matters, if all replicas know it (StampTime).
 	ExactOp = 2
 
-	// LayersOp is the version of what came with snapshots: the kinds from Snapshot on, and a Write with Fill. It is exact, too. The
-	// primary proposes none before all replicas know it.
+	// LayersOp is the version of the kinds from Snapshot on, and of a Write with Fill. It sets Op.exact too.
+	// The primary proposes it only once all replicas know it.
 	LayersOp = 3
 
-	// DisksOp is the version of what came with disks without NFS: the kinds from Attach on, ReadMap, and changes that are Attached. As
-	// with LayersOp.
+	// DisksOp is the version of the kinds from Attach on, of ReadMap, and of changes that are Attached. The
+	// rules of LayersOp apply.
 	DisksOp = 4
 
 	// TrashOp is the version of a Remove or Rename with Trash, and of ReadSnapshot.
@@ -46,7 +46,7 @@ const (
 
 	opFixedBytes = 56
 
-	// MaxHeaderBytes is the most bytes that stand before the payload of an encoded Write.
+	// MaxHeaderBytes is the largest size of an encoded Write without its payload.
 	MaxHeaderBytes = opFixedBytes + 4*maxGroups + 12
 )
 
@@ -58,7 +58,7 @@ const (
 	flagGID   = 1 << 3
 	flagSize  = 1 << 4
 
-	// Of version 4; before, a Write of version 3 has a Fill.
+	// This bit exists from version 4 on. In version 3, every Write has a Fill.
 	flagAttached = 1 << 5
 	flagFill     = 1 << 6
 
@@ -74,11 +74,11 @@ const (
 	offGroups = 52
 )
 
-// Encode appends the operation to buf and returns the whole; or, for a Write with Room set,
-// writes the header into Room before the payload and returns that part of Room, without copying
-// the payload. An operation beyond the limits of this package gives an error.
+// Encode appends the operation to buf, and returns the extended slice. For a Write with Room, it writes the
+// header into Room before the payload instead, and returns that part of Room. It returns an error for an
+// operation that exceeds the limits of this package.
 //
-// Little endian. The same fixed part stands at the head of every operation:
+// Little endian. Every operation begins with the same fixed part:
 //
 //	 0       1      2       3     4      5       6        8
 //	+-------+------+-------+-----+------+-------+--------+---------------------------------+
@@ -111,9 +111,10 @@ const (
 //	VerifyTable                    count 4
 //	VerifyNote                     length 4, payload
 //	Repair                         offset 8, verifier 8, nodes 1, 2 each, length 4, payload
-//	Snapshot, Rollback, Unsnapshot name, files 1, each: file 8, gen 4, path
+//	Snapshot, Rollback,
+//	DeleteSnapshot                 name, files 1, each: file 8, gen 4, path
 //	Clone                          file2 8, gen2 4, name, name2
-//	Trim                           offset 8
+//	FreeLayer                      offset 8
 //	Merge                          offset 8, verifier 8, length 4, payload: bitmap 32, 4096 for each of its bits
 //	LocalMerge                     the same, with a checksum of 4 for each bit
 //	Write of version 3, and with
@@ -306,7 +307,7 @@ func appendNodes(b []byte, nodes []uint16) []byte {
 	return b
 }
 
-// nodes reads what appendNodes wrote.
+// readNodes reads what appendNodes wrote.
 func readNodes(d *wire.Decoder) (nodes []uint16) {
 	for n := d.U8(); n > 0 && !d.Short; n-- {
 		nodes = append(nodes, d.U16())
@@ -321,8 +322,8 @@ func value[T any](p *T) (v T) {
 	return v
 }
 
-// Decode reads what Encode wrote. Data aliases b; the memory of Cred.Groups is used again. It
-// gives an error for anything that Encode does not write, a newer version among it.
+// Decode reads what Encode wrote. Data aliases b, and the memory of Cred.Groups is reused. It returns an
+// error for anything that Encode does not write, including a newer version.
 func (op *Op) Decode(b []byte) error {
 	*op = Op{Cred: Cred{Groups: op.Cred.Groups[:0]}}
 	if len(b) < opFixedBytes {
@@ -422,9 +423,9 @@ func present[T any](flag uint8, v T) *T {
 	return &v
 }
 
-// StampTime sets Time in an encoded operation, in place. The primary does so as it proposes. exact: files' mtime and
-// atime then are that time also where ctime has to be later (Volume.Newest). A node that does not know it takes its
-// replica out of service at such an entry.
+// StampTime sets Time in an encoded operation, in place. The primary calls it when it proposes. With exact,
+// the files' mtime and atime get that time even if ctime has to be later (Volume.Newest). A node that does
+// not know ExactOp takes its replica out of service at such an entry.
 func StampTime(encoded []byte, ns int64, exact bool) {
 	if len(encoded) >= opFixedBytes {
 		switch {
@@ -438,7 +439,7 @@ func StampTime(encoded []byte, ns int64, exact bool) {
 	}
 }
 
-// PeekKind returns the kind of an encoded operation, 0 when it is none.
+// PeekKind returns the kind of an encoded operation, or 0 if the bytes are no operation.
 func PeekKind(encoded []byte) Kind {
 	if len(encoded) < opFixedBytes {
 		return 0
@@ -446,7 +447,7 @@ func PeekKind(encoded []byte) Kind {
 	return Kind(encoded[offKind])
 }
 
-// PeekID returns the request id of an encoded operation, zero when it has none.
+// PeekID returns the request ID of an encoded operation, or the zero ID if it has none.
 func PeekID(encoded []byte) (id RequestID) {
 	if len(encoded) >= opFixedBytes {
 		id.Client = binary.LittleEndian.Uint64(encoded[offID:])

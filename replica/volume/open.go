@@ -12,12 +12,11 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// Open loads a volume's checkpoint. It changes nothing on the disk. The caller has synced the directory before, as an
-// earlier run may not have come to that; and then calls RecoverIntents, and applies the
-// log from Applied()+1 on, at least up to the last entry that was ever applied here, before
-// anything is read: objects may be newer than the table until then. A Raft leader has done so once it has applied an
-// entry of its own term; who only reads what is left (rescue) applies the whole local log, not just what the last saved
-// commit index covers.
+// Open loads a volume's checkpoint, and changes nothing on the disk. The caller must have synced the
+// directory, because an earlier run may have ended before that. It then calls RecoverIntents, and applies the
+// log from Applied()+1 on. Before any read, it must reach the last entry that was ever applied here, because
+// until then the objects may be newer than the table. A Raft leader has reached it once it has applied an
+// entry of its own term. A rescue applies the whole local log, also beyond the last saved commit index.
 func Open(fsys disk.FS, opt Options) (*Volume, error) {
 	opt = opt.withDefaults()
 	v := &Volume{fs: fsys, opt: opt, gate: make(chan struct{}, 1), consistency: consistency{from: unknownIndex}}
@@ -94,10 +93,9 @@ func (v *Volume) loadIncremental(reference []byte) (err error) {
 	return nil
 }
 
-// Make makes a volume in fsys: a first checkpoint at index 1, term 1, with an empty root
-// directory (mode 0755, owned by root). It returns once that is durable; only the entry of
-// fsys's own directory in its parent is the caller's to sync. A volume with the same ID that is
-// there already is left as it is; another one is an error.
+// Make creates a volume in fsys: a first checkpoint at index 1 and term 1, with an empty root directory (mode
+// 0755, owned by root). It returns once that is durable, but the caller must sync the parent of fsys. An
+// existing volume with the same ID is left unchanged, and one with another ID is an error.
 func Make(fsys disk.FS, info Info, conf []byte) error {
 	v := &Volume{info: info, conf: conf, table: newTable(), replyCache: newReplies(), applied: 1, term: 1}
 	v.table.add(&inode{
@@ -107,9 +105,9 @@ func Make(fsys disk.FS, info Info, conf []byte) error {
 	return v.make(fsys)
 }
 
-// MakeEmpty is Make for a replica of a volume that others have: it is at index 0, with no files and no
-// configuration, until a resync.
-// What a removal that a crash cut short has left of an earlier replica is removed (Forget).
+// MakeEmpty is Make for a new replica of an existing volume. It is at index 0, without files or a
+// configuration, until a resync. It first finishes the removal of an earlier replica that a crash has
+// interrupted (Forget).
 func MakeEmpty(fsys disk.FS, info Info) error {
 	if _, err := fsys.Stat(checkpointFile); errors.Is(err, fs.ErrNotExist) {
 		if err := errors.Join(fsys.RemoveAll(object.TopDir), fsys.RemoveAll(object.SumsDir), fsys.RemoveAll(claimsDir), fsys.RemoveAll(object.LostDir)); err != nil {
@@ -120,8 +118,8 @@ func MakeEmpty(fsys disk.FS, info Info) error {
 	return v.make(fsys)
 }
 
-// Forget begins the removal of a replica: it returns once its checkpoint is durably gone, without which
-// what is left is none. The volume must be closed; there need not be one.
+// Forget begins the removal of a replica. It returns once the checkpoint is durably removed, after which the
+// remaining files no longer count as a replica. The volume must be closed, and need not exist.
 func Forget(fsys disk.FS) error {
 	err := fsys.Remove(checkpointFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -161,8 +159,8 @@ func (v *Volume) make(fsys disk.FS) error {
 	return nil
 }
 
-// checkEmpty refuses a directory that has objects but no checkpoint: they are somebody's data, and
-// would show through in the new volume's files.
+// checkEmpty refuses a directory that has objects but no checkpoint. They may be valuable, and would show in
+// the new volume's files.
 func checkEmpty(fsys disk.FS) error {
 	names, err := fsys.List(object.TopDir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(names) == 0 {

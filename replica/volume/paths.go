@@ -5,22 +5,22 @@ import (
 	"strings"
 )
 
-// place is where a name of a file is. It is a hint, which is looked at when it is used: the name may be gone, since
-// nobody looks for another one when one of several links is removed. No image and no digest has it. A directory has one name,
-// so its hint is always right.
+// place is the location of one of a file's names. It is a hint, and is checked on use: when one of several
+// links is removed, no other one is searched for. It is not part of any image or digest. A directory has only
+// one name, so its hint is always right.
 type place struct {
 	dir    FileID
 	cookie uint64
 }
 
-// Path returns one of a file's names, from the volume's root, without a slash at its head; "" when
-// the file is not there, and for the root.
+// Path returns one of a file's paths from the volume's root, without a leading slash. It returns "" for a
+// missing file, and for the root.
 func (v *Volume) Path(id FileID) string { return v.Paths(id)[id] }
 
-// Paths returns one path of each of these files that is there, as Path does. An object that has no file's id (ObjectID) gives that of a file
-// which shows it, or "path@name" of a snapshot. It costs some steps for each part of a
-// path, however many files the volume has. Files whose hint is wrong are looked for among all names, together and
-// once: their hints are right afterwards.
+// Paths returns one path for each of these files that exists, as Path does. For an object whose ID is not
+// that of a file (ObjectID), it returns the path of a file that shows the object, or "path@name" of a
+// snapshot. Its cost depends on the lengths of the paths, and not on the number of files. Files with a wrong
+// hint need one search of all names together, which corrects their hints.
 func (v *Volume) Paths(files ...FileID) map[FileID]string {
 	v.mu.RLock()
 	paths, lost := v.table.paths(files)
@@ -57,7 +57,7 @@ func (t *table) paths(files []FileID) (paths map[FileID]string, lost map[FileID]
 	return paths, lost
 }
 
-// user returns a file that shows bytes of a layer, or else the path of a snapshot that does.
+// user returns a file that shows data of a layer, or else the path of a snapshot that does.
 func (t *table) user(l *layer) (in *inode, snap string) {
 	has := func(top *layer) bool {
 		for top != nil && top != l {
@@ -83,7 +83,7 @@ func (t *table) user(l *layer) (in *inode, snap string) {
 
 // path returns a file's path, or the first one on the way to the root whose hint is wrong.
 func (t *table) path(in *inode) (path string, stray *inode) {
-	names := make([]string, 0, 16) // deeper is seldom
+	names := make([]string, 0, 16) // few paths are deeper
 	for in.id != RootID {
 		dir := t.inodes[in.named.dir]
 		if dir == nil || dir.typ != Directory {
@@ -100,7 +100,7 @@ func (t *table) path(in *inode) (path string, stray *inode) {
 	return strings.Join(names, "/"), nil
 }
 
-// noteNames makes the hints of these files right; nil: those of all.
+// noteNames corrects the hints of these files, or of all files if the map is nil.
 func (t *table) noteNames(files map[FileID]bool) {
 	for dir := t.first; dir != nil; dir = dir.next {
 		if dir.typ != Directory {

@@ -33,10 +33,10 @@ const longRunBytes = MaxIOBytes
 // other request. Scattered writes then go through the log and the page cache, where they share flushes.
 func (v *Volume) SetSlowFlush(slow bool) { v.slowFlush.Store(slow) }
 
-// maxAhead bounds the entries that are looked through for each indirect write.
+// maxAhead limits the entries that are examined for each indirect write.
 const maxAhead = 4096
 
-// Entry is one of the volume's log. Data is nil in one that is no operation.
+// Entry is an entry of the volume's log. Data is nil unless it holds an operation.
 type Entry struct {
 	Index uint64
 	Data  []byte
@@ -55,7 +55,7 @@ func (r footprint) meets(other footprint) bool {
 	return r.all || other.all || r.file == other.file && r.off < other.end && other.off < r.end
 }
 
-// footprintOf returns an entry's reach, and leaves a write decoded in op.
+// footprintOf returns an entry's footprint. If the entry is a write, it leaves that decoded in op.
 func footprintOf(e Entry, op *Op) footprint {
 	kind := PeekKind(e.Data)
 	switch touches := kinds[kind].touches; {
@@ -73,26 +73,28 @@ func footprintOf(e Entry, op *Op) footprint {
 	return footprint{index: e.Index, all: true}
 }
 
-// indirectWrites is what a volume knows of entries between its log and its table.
+// indirectWrites tracks the entries that are in the log, but not yet in the table.
 type indirectWrites struct {
 	mu      sync.Mutex // taken before Volume.mu; not held across I/O
-	op      Op         // decoded here, to use its memory again
+	op      Op         // the buffer for decoding
 	paused  int
 	passed  uint64      // Apply is done with entries up to here, also on the disk
-	barrier uint64      // entries up to here may reach anything
-	ahead   []footprint // those behind both
+	barrier uint64      // entries up to here may touch any data
+	ahead   []footprint // those of the entries after passed and barrier
 	last    uint64      // of the log
 
 	waiting []*IndirectWrite // not applied, by index
 	cut     []*IndirectWrite // whose entries the log has replaced
 	applied []footprint      // of indirect entries that the log may not know to be committed
 
-	// By object, the last entry that has freed blocks, unless a checkpoint holds it: a replay would do that again, over the only copy.
+	// freed has, for each object, the last entry that has freed blocks and that no checkpoint covers. A
+	// replay would free them again, and so destroy the only copy of an indirect write there.
 	freed map[ObjectID]uint64
 }
 
-// Plan is told of all entries before the log, in its order: they replace what it has from their first index on. It gives the indirect writes that
-// are to be stored before they are logged, if wanted says so. It never waits for the disk.
+// Plan must get all entries before the log does, in the log's order. They replace the earlier ones from their
+// first index on. If wanted returns true, it returns the indirect writes to store before the entries are
+// logged. It never waits for the disk.
 func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectWrite) {
 	s := &v.indirectWrites
 	s.mu.Lock()
@@ -116,10 +118,10 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 	return planned
 }
 
-// makePlace has the log end with a new entry.
+// makePlace records that the log now ends with a new entry.
 func (s *indirectWrites) makePlace(index uint64) {
 	switch {
-	case index > s.last+1: // behind a resync
+	case index > s.last+1: // after a resync
 		s.barrier, s.ahead = index-1, nil
 	case index <= s.last:
 		s.barrier = min(s.barrier, index-1)
@@ -135,7 +137,8 @@ func (s *indirectWrites) makePlace(index uint64) {
 	s.last = index
 }
 
-// leaveSpaceFor reports whether the entries before a write leave its blocks as the table has them now, and enough are large.
+// leaveSpaceFor reports whether the entries before a write leave its blocks unchanged, and whether enough of
+// them are large.
 func (s *indirectWrites) leaveSpaceFor(r footprint) bool {
 	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) {
 		return false
@@ -165,7 +168,7 @@ func (s *indirectWrites) isInLongRun(r footprint) bool {
 	return r.end-r.off >= longRunBytes
 }
 
-// planWrite asks the table about the write that was just decoded.
+// planWrite checks the write that was just decoded against the table.
 func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
 	s, op := &v.indirectWrites, &v.indirectWrites.op
 	v.mu.RLock()
@@ -191,7 +194,7 @@ func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
 	return &IndirectWrite{footprint: r, until: r.index, object: id, pieces: pieces, entry: e.Data}
 }
 
-// target returns the file that a write would change if it were applied now; nil: none.
+// target returns the file that a write would change if it were applied now, or nil.
 func (v *Volume) target(op *Op) *inode {
 	in, e := v.table.find(op.File, op.Gen)
 	if e != OK || in.admits(op) != OK || v.replyCache.get(op.ID) != nil {
@@ -200,7 +203,8 @@ func (v *Volume) target(op *Op) *inode {
 	return in
 }
 
-// PauseIndirectWrites has none planned until resume is called. Once entry last is applied there are none.
+// PauseIndirectWrites prevents new indirect writes until resume is called. None is left once the entry last
+// is applied.
 func (v *Volume) PauseIndirectWrites() (last uint64, resume func()) {
 	s := &v.indirectWrites
 	s.mu.Lock()
@@ -216,14 +220,14 @@ func (v *Volume) PauseIndirectWrites() (last uint64, resume func()) {
 	}
 }
 
-// NoteFreed is told by Apply that its entry punches or cuts an object, or would if that were there.
+// noteFreed records that Apply's entry punches or truncates an object, even if the object does not exist.
 func (s *indirectWrites) noteFreed(id ObjectID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.freed[id] = s.passed + 1
 }
 
-// pass is told that Apply is done with an entry.
+// pass records that Apply has finished an entry.
 func (s *indirectWrites) pass(index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,17 +6,17 @@ import (
 	"trinas/replica/disk"
 )
 
-// What the primary reads before it proposes. Apply reads no layer: when it runs again, after a crash or on a replica that was
-// away, what it has read the first time may have been freed or moved.
+// This file has the reads that the primary does before it proposes a write. Apply never reads a layer: during
+// a replay after a crash, or on a replica that was away, that data may have been freed or moved.
 
-// ErrUnsettled: this replica may hold bytes that are newer than its table. It has yet to apply what was committed before it became the
-// primary, or is none.
+// ErrUnsettled means that this replica may hold bytes that are newer than its table. Either it is not the
+// primary, or it has yet to apply what was committed before it became the primary.
 var ErrUnsettled = errors.New("the replica has not caught up with its log")
 
-// Prepare completes a Write before it is proposed, and before it is proposed again after EUNPREPARED: changed says that it has to be
-// encoded again. With other operations, and files that have no snapshots, there is nothing to do. The caller is the primary. A *BadBlock
-// is to be repaired, then Prepare called again; after ErrUnsettled it is called again once a query could be answered. Any other error means
-// that this replica is broken.
+// Prepare completes a Write before the primary proposes it, and again after EUNPREPARED. changed means that
+// it must be encoded again. It does nothing for other operations, and for files without snapshots. After a
+// *BadBlock, the caller repairs the block and calls Prepare again. After ErrUnsettled, it calls again once a
+// query has succeeded. Any other error means that this replica is broken.
 func (v *Volume) Prepare(op *Op) (changed bool, err error) {
 	if op.Kind != Write || len(op.Data) == 0 || uint64(len(op.Data)) > MaxFileBytes || op.Offset > MaxFileBytes-uint64(len(op.Data)) {
 		return false, nil
@@ -32,7 +32,7 @@ func (v *Volume) Prepare(op *Op) (changed bool, err error) {
 	if plain {
 		return changed, nil
 	}
-	err = v.look(func() (parts []part) {
+	err = v.readStable(func() (parts []part) {
 		in, e := v.table.find(op.File, op.Gen)
 		if e != OK || in.top == nil || !in.top.lacks(head) && !in.top.lacks(tail) {
 			op.Fill = nil
@@ -64,7 +64,8 @@ func (v *Volume) Prepare(op *Op) (changed bool, err error) {
 	return changed || op.Fill != nil, err
 }
 
-// lacks reports whether a write that begins or ends at byte at, in the midst of a block, needs the rest of it from below.
+// lacks reports whether a write that begins or ends inside a block, at byte at, needs the rest of that block
+// from a lower layer.
 func (l *layer) lacks(at uint64) bool {
 	block := at / disk.BlockBytes
 	if at%disk.BlockBytes == 0 {
@@ -74,8 +75,8 @@ func (l *layer) lacks(at uint64) bool {
 	return state == blockAbsent && l.count(block*disk.BlockBytes, (block+1)*disk.BlockBytes) > 0
 }
 
-// complete returns a write that the top can take by itself: its own, with what Fill has of blocks that the top lacks. Not ok: Fill is
-// of a time when something else showed there.
+// complete returns a write that needs only the top layer. It extends the write with the Fill of the blocks
+// that the top lacks. ok is false if the Fill is outdated.
 func (l *layer) complete(op *Op) (off uint64, data []byte, ok bool) {
 	off, data = op.Offset, op.Data
 	end := off + uint64(len(data))
@@ -100,11 +101,11 @@ func (l *layer) complete(op *Op) (off uint64, data []byte, ok bool) {
 	return off, whole, true
 }
 
-// look has find say what is to be read, with mu held, and read read it; again when blocks have moved meanwhile. What is damaged
-// only because something was changed beside it is not.
-func (v *Volume) look(find func() []part, read func([]part, bool) (*part, error)) error {
+// readStable calls find with mu held, and then read for the parts found. It starts again if blocks have moved
+// meanwhile, so a concurrent change is not taken for damage.
+func (v *Volume) readStable(find func() []part, read func([]part, bool) (*part, error)) error {
 	for try := 1; ; try++ {
-		last := try > readTries // with Apply kept out
+		last := try > readTries // the last attempt blocks Apply
 		if last {
 			v.applyMu.Lock()
 		}

@@ -14,16 +14,16 @@ const (
 	maxDirEntries = 4096 // of one ReadDir
 	entryOverhead = 200  // bytes that a ReadDir counts for an entry besides its name
 
-	// readTries is how often a read that met a truncation starts over before it keeps
-	// truncations out for its time.
+	// readTries is how often a read starts again after a concurrent truncation, before it blocks truncations.
 	readTries = 3
 )
 
-// Query answers a query from this replica as it is: whether it may answer is the caller's to
-// know. Apply may run beside it, and other queries. A READ's bytes go into op.Data's memory if
-// that has space for them. An error other than *BadBlock means that this replica is broken; it must leave service.
-// Reads change no atime; one beside a write of the same bytes may get some of both, as on ext4. A Commit is answered with the file's attributes; waiting until earlier
-// writes are durable, and the verifier, are the caller's part.
+// Query answers a query from this replica's current state. The caller must know that the replica may answer.
+// It may run concurrently with Apply and other queries. A READ uses op.Data's memory if that is large enough.
+// An error other than *BadBlock means that this replica is broken, and must leave service. Reads do not
+// change atime. As on ext4, a read during a write of the same bytes may return a mix of old and new. A Commit
+// returns only the file's attributes. The caller is responsible for the durability of earlier writes, and for
+// the verifier.
 func (v *Volume) Query(op *Op) (Result, error) {
 	var r Result
 	if op.Kind.ReadsData() {
@@ -77,8 +77,8 @@ func (v *Volume) Query(op *Op) (Result, error) {
 	return r, nil
 }
 
-// NextData returns a range of a regular file's bytes that are allocated, the first one at or after off; all from off to
-// there is a hole. end is 0 when there is only a hole up to the file's end. It is as SEEK_DATA and SEEK_HOLE of lseek(2).
+// NextData returns the first allocated range of a regular file at or after off, like SEEK_DATA and SEEK_HOLE
+// of lseek(2). end is 0 if only a hole follows.
 func (v *Volume) NextData(id FileID, gen uint32, off uint64) (start, end uint64, e Errno) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -138,7 +138,7 @@ func (v *Volume) lookup(dir *inode, op *Op, r *Result) {
 	r.Obj = WCC{Known: true, After: in.attr()}
 }
 
-// checkCommit: Linux asks of COMMIT what it asks of WRITE.
+// checkCommit requires the same permission as for a WRITE, as Linux does.
 func (in *inode) checkCommit(c *Cred) Errno {
 	if e := in.regular(); e != OK {
 		return e
@@ -149,8 +149,8 @@ func (in *inode) checkCommit(c *Cred) Errno {
 	return OK
 }
 
-// readDir lists names behind the cookie op.Offset: as many as op.Count and op.Size allow, but at
-// least one. 0 is no limit of the caller's.
+// readDir lists the names after the cookie op.Offset: as many as op.Count and op.Size allow, but at least
+// one. A limit of 0 does not apply.
 func (v *Volume) readDir(dir *inode, op *Op, r *Result) {
 	if dir.typ != Directory {
 		r.Err = ENOTDIR
@@ -165,17 +165,17 @@ func (v *Volume) readDir(dir *inode, op *Op, r *Result) {
 		most = maxDirEntries
 	}
 	bytes := 0
-	room := func(name string) bool { // also counts the name
+	fits := func(name string) bool { // also counts the name
 		bytes += len(name) + entryOverhead
 		n := len(r.Entries)
 		return n == 0 || n < most && (op.Size == 0 || bytes <= int(op.Size))
 	}
 	r.Entries = make([]DirEntry, 0, min(most, dir.dir.len()+2))
-	if op.Offset < cookieDot && room(".") {
+	if op.Offset < cookieDot && fits(".") {
 		r.Entries = append(r.Entries, DirEntry{Name: ".", Cookie: cookieDot, Attr: dir.attr()})
 	}
 	if op.Offset < cookieDotDot {
-		if !room("..") {
+		if !fits("..") {
 			return
 		}
 		parent := v.table.inodes[dir.dir.parent]
@@ -185,7 +185,7 @@ func (v *Volume) readDir(dir *inode, op *Op, r *Result) {
 		if e.file == 0 {
 			continue
 		}
-		if !room(e.name) {
+		if !fits(e.name) {
 			return
 		}
 		r.Entries = append(r.Entries, DirEntry{
@@ -195,9 +195,9 @@ func (v *Volume) readDir(dir *inode, op *Op, r *Result) {
 	r.EOF = true
 }
 
-// read is READ (RFC 1813 §3.3.6). The object is read without the lock; afterwards the table says
-// whether a truncation or removal came in between, and then what was read does not count. The
-// attributes are those from before: bytes may be newer than them, never older.
+// read answers READ (RFC 1813 §3.3.6). It reads the object without the lock, and discards the result if the
+// table shows a truncation or a removal in the meantime. It returns the attributes from before the read, so
+// the bytes may be newer than them, but never older.
 func (v *Volume) read(op *Op, r *Result) error {
 	for try := 1; ; try++ {
 		again, err := v.readOnce(op, r, try >= readTries)
@@ -234,13 +234,13 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	}
 	buf := slices.Grow(op.Data[:0], want)[:want]
 	got, missing, err := v.objects.ReadAt(in.id, buf, int64(op.Offset), check, holes)
-	var suspect *BadBlock // which is given out all the same
+	var suspect *BadBlock // its bytes are returned anyway
 	if v.opt.Rescue != nil {
 		if suspect, _ = errors.AsType[*BadBlock](err); suspect != nil {
 			err = nil
 		}
 	}
-	from := op.Offset + uint64(got) // an allocated block that starts here or later is lacking
+	from := op.Offset + uint64(got) // an allocated block that starts here or later is missing
 	if begin := op.Offset - op.Offset%disk.BlockBytes; got == 0 && !missing && err == nil && begin < from {
 		// The object may end in the block that the read begins in, or before it.
 		var n int
@@ -253,13 +253,13 @@ func (v *Volume) readOnce(op *Op, r *Result, keepLock bool) (again bool, err err
 	}
 	now := v.table.inodes[in.id]
 	removed := v.table.object(in.id) == nil // a snapshot may still have the object of a removed file
-	gone := now != in                       // removed; or there, in the table of a resync
+	gone := now != in                       // removed, or replaced with the table of a resync
 	if missing {
 		from -= from % disk.BlockBytes
 	}
 	first, end := in.ext.NextBefore(extent.BlocksOf(from), extent.BlocksOf(op.Offset+uint64(want)))
 	damaged := first < end
-	// What seems to be lacking may have been written just now; with the lock kept it was not.
+	// A block that seems to be missing may have been written just now, unless the lock was held.
 	again = gone || in.shrinks != shrinks || damaged && !keepLock
 	v.mu.RUnlock()
 
@@ -296,8 +296,8 @@ func (v *Volume) failRead(err error) error {
 	return v.fail(err)
 }
 
-// startRead checks the read and fills in the answer but for the bytes; it gives the file and how
-// many bytes of its object are to be read. Called with mu held.
+// startRead checks the read, and fills in the reply except for the data. It returns the file, and how many
+// bytes to read from its object. Called with mu held.
 func (v *Volume) startRead(op *Op, r *Result) (in *inode, want int, err error) {
 	*r = Result{}
 	if v.failure != nil {

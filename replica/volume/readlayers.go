@@ -33,9 +33,9 @@ func (v *Volume) readSnapshot(op *Op, r *Result, keepLock bool) (again bool, err
 }
 
 // readLayers is the rest of readOnce for bytes that may lie in several objects. It is called with mu held for
-// reading, and releases it. What was found in the table holds for what is read as long as no object of it has
-// lost blocks meanwhile: by a truncation, or a step of garbage collection. outdated reports, with mu held, whether the
-// file or snapshot itself has been removed or truncated.
+// reading, and releases it. The parts found in the table stay valid unless a truncation or garbage collection
+// frees blocks of their objects meanwhile. outdated reports, with mu held, whether the file or snapshot
+// itself has been removed or truncated.
 func (v *Volume) readLayers(top *layer, op *Op, r *Result, want int, keepLock bool, outdated func() bool) (again bool, err error) {
 	var few [8]part
 	parts := top.parts(few[:0], op.Offset, op.Offset+uint64(want))
@@ -65,8 +65,9 @@ func (v *Volume) readLayers(top *layer, op *Op, r *Result, want int, keepLock bo
 	return false, nil
 }
 
-// readParts fills p, which begins where the first part does. lacks is a part that its object does not reach to the end of: damage,
-// unless the table has changed meanwhile. A *BadBlock where a checksum is wrong, if there is nobody to be told instead (Options.Rescue).
+// readParts fills p, which begins with the first part. lacks is a part whose object ends too early, which is
+// damage unless the table has changed meanwhile. A wrong checksum gives a *BadBlock, unless Options.Rescue is
+// set.
 func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err error) {
 	for i := range parts {
 		part := &parts[i]
@@ -78,7 +79,7 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 		}
 		got, _, err := v.objects.ReadAt(part.id, p[:n], int64(part.off), check, nil)
 		if bad, is := errors.AsType[*BadBlock](err); is && v.opt.Rescue != nil {
-			v.opt.Rescue(bad) // it is given out all the same
+			v.opt.Rescue(bad) // its bytes are returned anyway
 			err = nil
 		}
 		if err != nil {
@@ -87,7 +88,7 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 			}
 			return nil, err
 		}
-		// An object ends behind the first byte of its last block, or later.
+		// An object must include at least the first byte of its last block.
 		last := (part.end - 1) / disk.BlockBytes * disk.BlockBytes
 		if end := part.off + uint64(got); end <= last {
 			lacks = part
@@ -101,12 +102,13 @@ func (v *Volume) readParts(parts []part, p []byte, check bool) (lacks *part, err
 	return lacks, nil
 }
 
-// lacking returns the error for a part that its object does not reach to the end of.
+// lacking returns the error for a part whose object ends too early.
 func (v *Volume) lacking(p *part) error {
 	return v.objects.BadBlock(p.id, int64(p.end-1), object.LostData)
 }
 
-// lostBlocks reports whether one of the parts' objects has lost some since the parts were found. Called with mu held.
+// lostBlocks reports whether blocks of the parts' objects were freed since the parts were found. Called with
+// mu held.
 func (v *Volume) lostBlocks(parts []part) (lost bool) {
 	for _, p := range parts {
 		if p.of != nil && p.of.frees != p.frees {

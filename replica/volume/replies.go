@@ -11,29 +11,30 @@ const (
 	maxReplies = 256 // per client
 )
 
-// reply is what a mutation came to.
+// reply is the outcome of a mutation.
 type reply struct {
 	xid, sum uint32
 	gen      uint32
 	err      Errno
-	file     FileID // the file that the operation made or changed; 0: none
+	file     FileID // the file that the operation created or changed; 0: none
 }
 
-// replyCache remembers what recent mutations came to, so that one that is sent again, maybe to
-// another primary, gets the first answer. It is part of the state: the same on every replica.
+// replyCache holds the outcomes of recent mutations, so that a retransmission gets the first reply, even from
+// another primary. It is part of the replicated state.
 //
-// A client is an address and port as one node sees it, and the one whose last change is the oldest is forgotten first. So a
-// host that connects again and again from other ports, and changes something each time, pushes out others' replies: with 1024 such
-// connections between a change whose reply was lost and its repetition, which comes within seconds of a fail-over. Then what was
-// done is done again: the caller hears EEXIST or ENOENT of its own change, or an older WRITE goes over a newer one. That takes
-// intent, and a right to write to the volume: root on a node, or hosts with a read-write rule, of which one that may use the ports
-// below 1024 only needs two nodes or two addresses. A kinder choice would have to be made by all replicas from the same entry on,
-// and not while a node of an older version is among them.
+// A client is an address and a port, as one node sees them. The client with the oldest last change is evicted
+// first. So a host can evict the replies of others by making changes from many ports. That takes 1024
+// connections between a change whose reply was lost and its retransmission, which follows a failover within
+// seconds. The change is then applied twice: the caller gets EEXIST or ENOENT from its own change, or an
+// older WRITE overwrites a newer one. It takes intent, and the right to write to the volume, which root on a
+// node and hosts with a read-write rule have. A host that may use only the ports below 1024 also needs two
+// nodes or two addresses. A better eviction rule would have to begin on all replicas at the same entry, and
+// only once none runs an older version.
 type replyCache struct {
 	clients map[uint64]*client
 }
 
-// client is one client's ring of replies: it grows to maxReplies, then next is the oldest.
+// client is one client's ring of replies. It grows to maxReplies, after which next is the oldest.
 type client struct {
 	last    uint64 // log index of its last mutation
 	replies []reply
@@ -43,7 +44,7 @@ type client struct {
 
 func newReplies() replyCache { return replyCache{clients: make(map[uint64]*client)} }
 
-// find returns what the request came to when it was first applied, or nil.
+// find returns the outcome of the request's first application, or nil.
 func (r *replyCache) find(id RequestID, index uint64) *reply {
 	p := r.get(id)
 	if p != nil {
@@ -52,13 +53,13 @@ func (r *replyCache) find(id RequestID, index uint64) *reply {
 	return p
 }
 
-// get is find that changes nothing.
+// get is like find, but changes nothing.
 func (r *replyCache) get(id RequestID) *reply {
 	c := r.clients[id.Client]
 	if c == nil || id == (RequestID{}) {
 		return nil
 	}
-	// From the newest back: clients use their XIDs again after a while.
+	// Search from the newest one, because clients reuse their XIDs after a while.
 	at := c.next
 	for range c.replies {
 		if at--; at < 0 {
@@ -72,7 +73,7 @@ func (r *replyCache) get(id RequestID) *reply {
 	return nil
 }
 
-// remember adds what the request came to.
+// remember adds the outcome of a request.
 func (r *replyCache) remember(id RequestID, node uint16, index uint64, p reply) {
 	if id == (RequestID{}) {
 		return
@@ -95,8 +96,8 @@ func (r *replyCache) remember(id RequestID, node uint16, index uint64, p reply) 
 	c.next = (c.next + 1) % maxReplies
 }
 
-// reorderedReplies is by how many of its client's later changes a change may be overtaken in the ordinary course: a connection has so
-// many requests in flight.
+// reorderedReplies is how many of its client's later changes may normally overtake a change. A connection has
+// that many requests in flight.
 const reorderedReplies = 128
 
 // Overtaken reports whether a change may be a copy of one whose reply was evicted, or is about to be: its client's last change came
@@ -117,8 +118,8 @@ func (v *Volume) Overtaken(op *Op) bool {
 	return false
 }
 
-// forgetOldest drops the client whose last mutation is the oldest. No two have the same index,
-// so that the map's order does not matter.
+// forgetOldest evicts the client whose last mutation is the oldest. No two have the same index, so the map's
+// order does not matter.
 func (r *replyCache) forgetOldest() {
 	var oldest uint64
 	for id, c := range r.clients {

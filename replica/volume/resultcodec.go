@@ -25,8 +25,8 @@ const (
 	flagSpace      = 1 << 7
 )
 
-// Encode appends the result to buf and returns the whole. A Change that is not Known keeps
-// nothing. Little endian:
+// Encode appends the result to buf, and returns the extended slice. It leaves out a WCC that is not Known.
+// Little endian:
 //
 //	 0       1       2       4               8               12                      20
 //	+-------+-------+-------+---------------+---------------+-----------------------+
@@ -82,11 +82,11 @@ func (r *Result) Encode(buf []byte) []byte {
 	return append(b, r.Data...)
 }
 
-// MaxResultHeadBytes is the most bytes that stand before Data in an encoded Result without entries.
+// MaxResultHeadBytes is the largest size of an encoded Result without its entries and Data.
 const MaxResultHeadBytes = 512
 
-// AnswerBytes is the most bytes that the Result of the encoded operation op takes, encoded itself; op
-// need not be valid.
+// AnswerBytes returns the largest size of the encoded Result for an encoded operation, which need not be
+// valid.
 func AnswerBytes(op []byte) int {
 	if len(op) < opFixedBytes {
 		return MaxResultHeadBytes

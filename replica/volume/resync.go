@@ -166,7 +166,7 @@ func (v *Volume) HasIndirectWrites() bool {
 	return len(s.waiting)+len(s.cut) > 0
 }
 
-// Position returns the last entry applied and the configuration as of it, in one look.
+// Position atomically returns the last applied entry, and the configuration as of that entry.
 func (v *Volume) Position() (index, term uint64, conf []byte) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()

@@ -8,30 +8,30 @@ import (
 	"strings"
 )
 
-// Nobody is who a caller without an identity of its own is: Linux's overflow user and group.
+// Nobody is the user and the group of a squashed caller: Linux's overflow ID.
 const Nobody = 65534
 
-// Squash says which callers of a client are taken for nobody (user and group 65534).
+// Squash says which callers of a client are mapped to the user and group nobody (65534).
 type Squash string
 
 const (
-	SquashRoot Squash = "root" // user 0, and group 0 wherever it stands
-	SquashNone Squash = "none" // no one: the client's root is root here
-	SquashAll  Squash = "all"  // everybody, with no further groups
+	SquashRoot Squash = "root" // user 0, and group 0 in any position
+	SquashNone Squash = "none" // no caller: the client's root is root here
+	SquashAll  Squash = "all"  // all callers, who also lose their supplementary groups
 )
 
-// Rule is a line of a volume's allow list: which hosts other than the nodes themselves may use the
-// volume, and how. Of several that hold for an address the one with the longest prefix counts.
+// Rule is an entry of a volume's allow list, which gives hosts other than the nodes access to the volume. If
+// several rules match an address, the one with the longest prefix applies.
 type Rule struct {
-	Client   netip.Prefix `json:"client"` // masked; one address: all its bits
+	Client   netip.Prefix `json:"client"` // masked; a single address has the full prefix length
 	ReadOnly bool         `json:"read_only"`
 	Squash   Squash       `json:"squash"`
 }
 
-// MaxRules is how long a volume's allow list may be. It is searched for every request.
+// MaxRules limits a volume's allow list, which is searched for every request.
 const MaxRules = 64
 
-// ParseClient reads what a rule holds for: an address, or a network with its prefix's length.
+// ParseClient parses a rule's client: an address, or a network with its prefix length.
 func ParseClient(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
 	if addr, addrErr := netip.ParseAddr(text); addrErr == nil && addr.Zone() == "" {
@@ -49,7 +49,7 @@ func ParseClient(text string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// ClientText is a rule's client as people write it: one address without its length.
+// ClientText formats a rule's client. A single address gets no prefix length.
 func ClientText(p netip.Prefix) string {
 	if p.IsSingleIP() {
 		return p.Addr().String()
@@ -69,8 +69,8 @@ func (r Rule) Check() error {
 	return fmt.Errorf("squash %q: must be %q, %q or %q", r.Squash, SquashRoot, SquashNone, SquashAll)
 }
 
-// WithRule is a copy of rules that holds r in place of what it had for the same client. The
-// longest prefixes stand first.
+// WithRule returns a copy of rules in which r replaces any rule for the same client. The longest prefixes
+// come first.
 func WithRule(rules []Rule, r Rule) []Rule {
 	out := append(WithoutRule(rules, r.Client), r)
 	slices.SortFunc(out, func(a, b Rule) int {
@@ -79,12 +79,12 @@ func WithRule(rules []Rule, r Rule) []Rule {
 	return out
 }
 
-// WithoutRule is a copy of rules without the one for client.
+// WithoutRule returns a copy of rules without the one for client.
 func WithoutRule(rules []Rule, client netip.Prefix) []Rule {
 	return slices.DeleteFunc(slices.Clone(rules), func(r Rule) bool { return r.Client == client })
 }
 
-// FindRule is the rule that holds for addr, of rules in the order of WithRule.
+// FindRule returns the rule that applies to addr. rules must be in the order of WithRule.
 func FindRule(rules []Rule, addr netip.Addr) (Rule, bool) {
 	for i := range rules {
 		if rules[i].Client.Contains(addr) {
@@ -94,7 +94,7 @@ func FindRule(rules []Rule, addr netip.Addr) (Rule, bool) {
 	return Rule{}, false
 }
 
-// String is the rule in a few words: "192.0.2.0/24 (read-only, root squashed)".
+// String describes the rule briefly: "192.0.2.0/24 (read-only, root squashed)".
 func (r Rule) String() string {
 	var how []string
 	if r.ReadOnly {

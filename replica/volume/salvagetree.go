@@ -104,7 +104,7 @@ func newSalvagedDirectory(id, parent FileID, mode uint16) *inode {
 	return &inode{id: id, gen: 1, typ: Directory, mode: mode, nlink: 2, dir: newDirectory(parent)}
 }
 
-// link returns a file a name, and adds it to the table if that is its first one.
+// link gives a file a name, and adds the file to the table if that is its first name.
 func (b *salvagedTree) link(dir *inode, name string, in *inode) {
 	if in.typ == Directory {
 		in.dir, in.nlink = newDirectory(dir.id), 1

@@ -7,14 +7,15 @@ import (
 
 // Sender numbers the changes that go through an attachment, on the node that sends them.
 type Sender struct {
-	Attachment uint64 // its number; 0: there is none, and nothing may be changed
+	Attachment uint64 // its number; 0: there is none, so no change is allowed
 
 	mu   sync.Mutex
 	last uint32
-	open []uint32 // numbers without an answer, in the order in which they were given
+	open []uint32 // the numbers of the unanswered changes, in order
 }
 
-// Begin makes op, a Write or Deallocate, the attachment's next change. It tells which is the oldest that has no answer, maybe op itself.
+// Begin makes op, a Write or a Deallocate, the attachment's next change. It also records in op the oldest
+// unanswered change, which may be op itself.
 func (s *Sender) Begin(op *Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -23,7 +24,7 @@ func (s *Sender) Begin(op *Op) {
 	op.Attached, op.ID = true, attachedID(s.Attachment, s.last, s.open[0])
 }
 
-// End says that a change has been answered. One whose outcome nobody knows never ends.
+// End records that a change was answered. It must not be called for a change with an unknown outcome.
 func (s *Sender) End(op *Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

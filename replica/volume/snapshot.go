@@ -2,23 +2,23 @@ package volume
 
 import "slices"
 
-// A snapshot keeps what a file holds at one entry of the log, under a name that is the file's own. It outlives the file, as
-// on ZFS and Btrfs: who removes an image by mistake clones it from its last snapshot. What nothing needs any more is
-// reclaimed by garbage collection.
+// A snapshot keeps a file's content as of one log entry, under a name that is unique for that file. It
+// outlives the file, as on ZFS and Btrfs, so an image that was removed by mistake can be cloned from its last
+// snapshot. Garbage collection reclaims the data that is no longer needed.
 
-// Limits of snapshots. Beyond them Snapshot and Clone change nothing (Errno.Limit). All replicas have to agree: other values need a new
-// version of operations.
+// The limits of snapshots. Beyond them, Snapshot and Clone fail without a change (Errno.Limit). All replicas
+// have to agree on them, so other values need a new version of operations.
 const (
-	MaxLayers    = 64  // objects that a read may have to look through
+	MaxLayers    = 64  // the objects that a read may have to search
 	MaxSnapshots = 256 // of one file
 	MaxTogether  = 64  // files of one entry
 )
 
 // snapshot is one snapshot of one file.
 type snapshot struct {
-	file       FileID // may be gone
+	file       FileID // it may have been removed
 	gen        uint32
-	name, path string // path: where the file was, for people
+	name, path string // path is where the file was, for display
 	created    int64
 	size       uint64
 	mode       uint16
@@ -26,7 +26,7 @@ type snapshot struct {
 	of         *layer
 }
 
-// snapshotOf returns where a file's snapshot of that name is, -1 for nowhere.
+// snapshotOf returns the position of a file's snapshot with that name, or -1.
 func (t *table) snapshotOf(f FileRef, name string) int {
 	return slices.IndexFunc(t.snaps, func(s *snapshot) bool { return s.is(f, name) })
 }
@@ -35,7 +35,8 @@ func (s *snapshot) is(f FileRef, name string) bool {
 	return s.file == f.File && s.gen == f.Gen && s.name == name
 }
 
-// together carries out an operation on each of op.Files, or on none: then r.Obj is the file that is why.
+// together applies an operation to all of op.Files, or to none. After a failure, r.Obj is the file that
+// caused it.
 func (v *Volume) together(op *Op, r *Result, check func(FileRef) Errno, do func(nth int, f FileRef)) {
 	if len(op.Files) == 0 {
 		r.Err = EINVAL
@@ -113,8 +114,9 @@ func (v *Volume) Refuses(op *Op) Errno {
 	return OK
 }
 
-// rollback is Rollback: what a file holds now is gone. A node that has it active would continue with what its kernel and guest
-// remember: only who alone may write it can have this done.
+// rollback applies Rollback, which discards the file's current content. A node on which the file is active
+// would continue with the stale caches of its kernel and its guest. So only the file's sole writer may
+// request it.
 func (v *Volume) rollback(index uint64, op *Op, r *Result) {
 	t := &v.table
 	v.together(op, r, func(f FileRef) Errno {
@@ -152,7 +154,7 @@ func (v *Volume) unsnapshot(op *Op, r *Result) {
 	})
 }
 
-// clone is Clone. The new file has the owner and mode of what it is a clone of.
+// clone applies Clone. The new file has the owner and the mode of its origin.
 func (v *Volume) clone(index, term uint64, op *Op, r *Result) {
 	t := &v.table
 	dir, e := t.directory(op.File2, op.Gen2)
@@ -205,7 +207,7 @@ func checkClone(op *Op, dir *inode) Errno {
 	return OK
 }
 
-// origin returns what is to be cloned; of is nil for the file as it is.
+// origin returns the source of a clone. Its field of is nil for the file's current content.
 func (t *table) origin(op *Op) (from snapshot, e Errno) {
 	f := FileRef{File: op.File, Gen: op.Gen}
 	if op.Name != "" {

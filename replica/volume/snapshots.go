@@ -12,11 +12,11 @@ type SnapshotInfo struct {
 	File      FileID
 	Gen       uint32
 	Name      string
-	Path      string // the file's, from the volume's root: as it is now, or was at the snapshot if the file is gone
+	Path      string // the file's path from the volume's root; for a removed file, its path at the snapshot
 	Removed   bool   // the file is gone
 	Created   int64  // nanoseconds since 1970
 	SizeBytes uint64
-	UsedBytes uint64 // of blocks that are no holes
+	UsedBytes uint64 // in blocks that hold data
 	// WrittenBytes is the data that was written since the file's previous snapshot or clone.
 	WrittenBytes uint64
 }

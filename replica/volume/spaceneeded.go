@@ -6,9 +6,9 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// SpaceNeeded tells what an operation would take of a replica's disk: bytes for blocks that hold nothing yet, and whether it makes a
-// file there. A write over blocks that hold something takes nothing. It is an estimate, by the volume as it is now and without a look
-// at the disk: entries that are on their way may change it.
+// SpaceNeeded returns the disk space that an operation would need on a replica: the bytes of newly allocated
+// blocks, and whether it creates a file there. An overwrite of allocated blocks needs none. It is an estimate
+// from the current table, without I/O, and entries in flight may change it.
 func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 	if op.Kind == Create && v.exists(op) {
 		return 0, false // it opens the file, or truncates it, or is refused
@@ -46,7 +46,7 @@ func (v *Volume) SpaceNeeded(op *Op) (bytes uint64, file bool) {
 	return bytes, bytes > 0 && (outgrows || in.blocks().Blocks == 0 && !v.objects.IsOpen(in.object()))
 }
 
-// exists reports whether the name that op is to create is there.
+// exists reports whether the name that op would create exists.
 func (v *Volume) exists(op *Op) bool {
 	v.mu.RLock()
 	defer v.mu.RUnlock()

@@ -2,8 +2,8 @@ package volume
 
 import "fmt"
 
-// check makes sure that names and files fit each other: every file has the links that it counts,
-// and every directory is below the root.
+// check verifies that names and files agree: each file's link count is right, and each directory is below the
+// root.
 func (t *table) check() error {
 	links := make(map[FileID]uint32, len(t.inodes))
 	for in := t.first; in != nil; in = in.next {
@@ -42,8 +42,8 @@ func (t *table) check() error {
 	return t.checkDepth()
 }
 
-// checkDepth makes sure that every directory is reached from the root, so that no walk towards
-// the root goes in circles.
+// checkDepth verifies that every directory is reachable from the root, so that no walk towards the root has a
+// cycle.
 func (t *table) checkDepth() error {
 	reached := map[FileID]bool{RootID: true}
 	for todo := []*inode{t.inodes[RootID]}; len(todo) > 0; {

@@ -2,21 +2,20 @@ package volume
 
 import "trinas/replica/volume/internal/wire"
 
-// imageMark is the first byte after each section of an image, to tell a codec that has lost its
-// way from one that has not.
+// imageMark follows each section of an image, so that a decoder notices if it is out of step.
 const imageMark = 0xa5
 
 // Presence bits of an inode in an image.
 const (
 	inodeExclusive = 1 << 0
-	inodeFenced    = 1 << 1 // a replica of before the fence refuses it, and so cannot write past it
+	inodeFenced    = 1 << 1 // a release without fences refuses this bit, and so cannot ignore a fence
 	inodeLayered   = 1 << 2 // its bytes are in layers
 	inodeAttached  = 1 << 3 // it has attachments
 )
 
-// appendImage appends the volume's state, as a checkpoint holds it, and a digest covers it: from
-// "index" on it is the same on replicas that have applied the same entries. Little endian;
-// "text" is a 16-bit length and bytes:
+// appendImage appends the volume's state, as a checkpoint holds it and a digest covers it. From "index" on,
+// it is the same on replicas that have applied the same entries. Little endian; "text" is a 16-bit length and
+// bytes:
 //
 //	volume 8, name text, created 8, conf length 4, conf
 //	index 8, term 8

@@ -121,7 +121,7 @@ func (d *tableDecoder) decodeImage(v *Volume) error {
 	if d.ok() && d.Left() != 0 {
 		d.wrong("%d bytes are left over", d.Left())
 	}
-	if d.ok() && (v.applied > 0 || len(v.table.inodes) > 0) { // else it was made empty
+	if d.ok() && (v.applied > 0 || len(v.table.inodes) > 0) { // otherwise MakeEmpty has created it
 		d.err = v.table.check()
 	}
 	if d.ok() {

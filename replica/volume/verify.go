@@ -14,19 +14,20 @@ import (
 	"trinas/replica/volume/internal/wire"
 )
 
-// Replicas are compared by entries of the log: each digests the same extents, or inodes, as they are
-// once that entry is applied, and whoever leads asks all for their digests (replica/internal/verify). Apply
-// does not wait for the disk: the bytes are read beside it, and only an entry that changes one of the
-// extents that are being read waits for that, 1 MiB at most. Digests are no part of the state: a crash loses
-// them, and who asked asks for another one. There is one comparison at a time.
+// Replicas are compared through log entries. Each replica digests the same extents or inodes as of that
+// entry, and the leader collects the digests (replica/internal/verify). The bytes are read in the background.
+// Apply waits for that only if an entry changes one of the extents that are being read, which hold at most 1
+// MiB. Digests are not part of the replicated state: a crash loses them, and the leader then proposes another
+// entry. One comparison runs at a time.
 //
-// Bytes come from the disk, past the kernel's memory, which would hide damage; what another program wrote into the
-// file is seen as well. Not seen are blocks outside of extents that were ever written: no read reaches them. An object that
-// ends before its last allocated block is missing bytes, whatever its digest.
+// The bytes are read from the disk, because the page cache would hide damage. That also finds what another
+// program has written into the file. Blocks outside the extents that were ever written are not compared,
+// because no read reaches them. An object that ends before its last allocated block counts as missing bytes,
+// whatever its digest is.
 
-// Bounds of one entry that compares.
+// The limits of one comparison.
 const (
-	MaxVerifyBytes  = ExtentBytes // allocated bytes; one extent at least is taken
+	MaxVerifyBytes  = ExtentBytes // allocated bytes; it takes at least one extent
 	maxVerifyParts  = 64          // extents
 	MaxVerifyInodes = 1024
 	maxDigests      = 16 // entries whose digests are kept
@@ -37,12 +38,12 @@ type PartState string
 
 const (
 	PartRead       PartState = "read"
-	PartMissing    PartState = "missing bytes" // the object ends before, or is not there
+	PartMissing    PartState = "missing bytes" // the object ends too early, or does not exist
 	PartUnreadable PartState = "unreadable"    // as a whole, or only some of the Failed blocks if there is a Sum
 )
 
-// Part is one extent's digest. Sum is SHA-256 over the extent's bytes, zeros where the object has
-// none. A part of VerifyTable has no place.
+// Part is one extent's digest. Sum is the SHA-256 of the extent's bytes, with zeros where the object has
+// none. A part of VerifyTable has no position.
 type Part struct {
 	File   FileID    `json:"file"`
 	Offset uint64    `json:"offset"` // bytes, a multiple of Bytes
@@ -61,7 +62,8 @@ type Part struct {
 	Rewritten  bool   `json:"rewritten,omitempty"` // the checksums on the disk were damaged, and were written again from memory
 }
 
-// SumsState says whether an extent's blocks go with their checksums; "": none fails, but some have no checksum.
+// SumsState says whether an extent's blocks match their checksums. "" means that none fails, but some have no
+// checksum.
 type SumsState string
 
 const (
@@ -72,23 +74,23 @@ const (
 // Digest is what a replica found at one entry.
 type Digest struct {
 	Index     uint64 `json:"index"`
-	Unsettled bool   `json:"unsettled,omitempty"` // it cannot tell yet: its objects may be newer than the entry
+	Unsettled bool   `json:"unsettled,omitempty"` // the digest is not valid, because the objects may be newer than the entry
 	Parts     []Part `json:"parts"`
 
-	// Next and NextOffset are where the following VerifyRange or VerifyTable begins; 0: nowhere.
+	// Next and NextOffset are where the following VerifyRange or VerifyTable begins. 0 means the end.
 	Next       FileID `json:"next"`
 	NextOffset uint64 `json:"next_offset"`
 }
 
-// ErrNoDigest: the entry compared nothing, or long ago.
+// ErrNoDigest means that the entry was no comparison, or that its digest is no longer kept.
 var ErrNoDigest = errors.New("there is no digest of that entry")
 
-// comparison is one entry's digest, maybe still being made. A nil one is done.
+// comparison holds one entry's digest, which may still be in progress. A nil one counts as done.
 type comparison struct {
 	digest  Digest
 	bits    []extent.Bitmap // allocated blocks, by part
 	drained []bool          // by part; such a part counts as zeros
-	done    chan struct{}   // closed when digest is whole
+	done    chan struct{}   // closed when digest is complete
 
 	// unverified has the checksums that Confirm would give to blocks, by extent.
 	unverified map[blockAt]*[extent.Blocks]uint32
@@ -109,12 +111,12 @@ func (c *comparison) runs() bool {
 	}
 }
 
-// leave returns when bytes [from, to) of a file may be changed.
+// leave waits until the bytes [from, to) of a file may be changed.
 func (c *comparison) leave(id FileID, from, to uint64) {
 	if c == nil {
 		return
 	}
-	for i := range c.digest.Parts { // place and File are set before anybody sees it
+	for i := range c.digest.Parts { // their positions are set before the comparison is shared
 		p := &c.digest.Parts[i]
 		if p.File == id && p.Offset < to && from < p.Offset+ExtentBytes {
 			<-c.done
@@ -123,7 +125,7 @@ func (c *comparison) leave(id FileID, from, to uint64) {
 	}
 }
 
-// Compared waits for the digest of the entry at index, which has been applied. ErrNoDigest.
+// Compared waits for the digest of the applied entry at index. It may return ErrNoDigest.
 func (v *Volume) Compared(ctx context.Context, index uint64) (Digest, error) {
 	c := v.comparisonAt(index)
 	if c == nil {
@@ -186,7 +188,7 @@ func (v *Volume) verifyRange(index uint64, op *Op) {
 	c.digest.Index = index
 	c.digest.Unsettled = !v.Consistent() || v.Overflow() > 0 // digests are of what the disk holds
 	v.choose(c, op)
-	v.comparison.wait() // whoever proposes these waits for one before the next
+	v.comparison.wait() // the leader waits for each comparison before it proposes the next
 	v.comparison = c
 	v.remembered(c)
 	if c.digest.Unsettled {
@@ -196,7 +198,7 @@ func (v *Volume) verifyRange(index uint64, op *Op) {
 	go v.digestParts(c)
 }
 
-// choose puts the extents to be read into c, and where the next begin.
+// choose adds the extents to read to c, and notes where the next comparison begins.
 func (v *Volume) choose(c *comparison, op *Op) {
 	d, left := &c.digest, uint64(op.Count)
 	next := uint32(min(op.Offset/ExtentBytes, extent.MaxCount))
@@ -218,7 +220,7 @@ func (v *Volume) choose(c *comparison, op *Op) {
 	}
 }
 
-// from returns the first inode with at least id.
+// from returns the first inode whose ID is at least id.
 func (t *table) from(id FileID) *inode {
 	if in := t.inodes[id]; in != nil {
 		return in
@@ -244,7 +246,7 @@ func (v *Volume) digestParts(c *comparison) {
 			clear(buf)
 		}
 		if err := v.checkPart(c, i, buf, got); err != nil {
-			err = v.fail(fmt.Errorf("read the checksums of object %s: %w", v.fs.Path(object.Path(p.File)), err)) // the next Apply gives it
+			err = v.fail(fmt.Errorf("read the checksums of object %s: %w", v.fs.Path(object.Path(p.File)), err)) // the next Apply returns it
 			p.State, p.Detail = PartUnreadable, err.Error()
 			continue
 		}
@@ -256,8 +258,8 @@ func (v *Volume) digestParts(c *comparison) {
 	}
 }
 
-// checkPart compares part i of a digest with its checksums. data has the extent, which nobody changes
-// now, and got is where the object ends in it.
+// checkPart compares part i of a digest with its checksums. data has the extent, which cannot change now, and
+// got is where the object ends in it.
 func (v *Volume) checkPart(c *comparison, i int, data []byte, got int) (err error) {
 	p, num := &c.digest.Parts[i], uint32(c.digest.Parts[i].Offset/ExtentBytes)
 	if p.Rewritten, err = v.objects.ReadBackSums(p.File, num); err != nil {
@@ -373,9 +375,9 @@ func (v *Volume) verifyTable(index uint64, op *Op) {
 	}
 }
 
-// repair is Repair. Whether it happens is for the table to say, the same everywhere: not when the
-// extent has changed since the digest, since Data is then of no use. So it never undoes a write. The bytes are
-// written on the nodes that it names; a replay does it again in its place.
+// repair applies Repair. The table decides whether it takes effect, so all replicas agree. It has none if the
+// extent has changed since the digest, so it never undoes a write. The bytes are written on the nodes that it
+// names. A replay repeats that at the same position.
 func (v *Volume) repair(op *Op, r *Result) error {
 	x := v.table.object(op.File)
 	if x == nil {

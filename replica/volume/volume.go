@@ -30,15 +30,16 @@ import (
 var (
 	// ErrClosed is the error of a volume that was closed.
 	ErrClosed = object.ErrClosed
-	// ErrDamaged: what is on the disk is not what was written there. The text says where.
+	// ErrDamaged means that the disk does not hold what was written to it. The error's text says where.
 	ErrDamaged = errors.New("the replica's files are damaged")
-	// ErrBusy: a checkpoint, flush or resync is in progress.
+	// ErrBusy means that a checkpoint, flush or resync is in progress.
 	ErrBusy = errors.New("a checkpoint, flush or resync is in progress")
-	// ErrNoSpace: there is no free space for another checkpoint. The last one stays valid, and the volume continues.
+	// ErrNoSpace means that there is no free space for another checkpoint. The last one stays valid, and the
+	// volume continues.
 	ErrNoSpace = overflow.ErrNoSpace
 )
 
-// Info is what a volume was made with.
+// Info has the properties that a volume was created with.
 type Info struct {
 	ID      ID
 	Name    string // of its export, without the slash
@@ -47,17 +48,17 @@ type Info struct {
 
 // Options are a volume's settings. Zero values give the defaults.
 type Options struct {
-	// DropSynced reports whether the kernel need not keep in memory what has been synced, since nobody reads
-	// this replica. nil: never.
+	// DropSynced reports whether synced data should be dropped from the page cache, because this replica
+	// serves no reads. nil means never.
 	DropSynced func() bool
 	// OpenObjects is how many objects without unsynced changes stay open. Default 512.
 	OpenObjects int
-	// DirtyObjects is how many objects may have unsynced changes; each is open. One more has
-	// the oldest synced on the spot; at half of it WantsFlush asks for a Flush. Default 2048.
+	// DirtyObjects limits the objects with unsynced changes, each of which is open. Beyond that, the oldest
+	// is synced immediately. At half of it, WantsFlush asks for a Flush. Default 2048.
 	DirtyObjects int
-	// Opened bounds how many objects all volumes of the node keep open together. nil: nothing does.
+	// Opened limits the open objects of all volumes of the node together. nil means no limit.
 	Opened *OpenObjectLimit
-	// SummedExtents is of how many extents the checksums stay in memory, 1 KiB each. Default 16384.
+	// SummedExtents is the number of extents whose checksums stay in memory, at 1 KiB each. Default 16384.
 	SummedExtents int
 	// OverflowBytes is how much may wait in memory while the disk is full (internal/overflow); the entry that reaches it is
 	// still applied whole. 0: a full disk is an error like any other.
@@ -67,8 +68,8 @@ type Options struct {
 	WholeTableBytes int64
 	// TablesFull reports whether the node's tables have reached their memory limit. nil: never.
 	TablesFull func() bool
-	// Node is the node that this replica is on: a Repair for others changes nothing here. 0: every
-	// Repair is carried out.
+	// Node is this replica's node. A Repair for other nodes changes nothing here. With 0, every Repair is
+	// carried out.
 	Node uint16
 	// HasPeers reports whether the volume has other replicas. If so, a read of a block without a
 	// checksum fails with a BadBlock until Confirm or Tolerate. nil: never.
@@ -76,8 +77,9 @@ type Options struct {
 	// ReadFailed, if set, is called with the disk's error for each unreadable sector that is found. It
 	// must not block, or use the volume.
 	ReadFailed func(error)
-	// Rescue, if there is one, is told of blocks whose checksum is wrong, and they are given out all the same. A read that
-	// fails is then an error of that read, and not the end of this replica. For who reads what is left, and serves nobody.
+	// Rescue, if set, is called for each block with a wrong checksum, and the block is returned anyway. A
+	// read error then fails only that read, and does not break the replica. It is for a rescue, which serves
+	// no clients.
 	Rescue func(*BadBlock)
 	Log    *slog.Logger // nil: none
 }
@@ -133,7 +135,7 @@ type Volume struct {
 	slowFlush      atomic.Bool // see SetSlowFlush
 	claims         claims
 
-	gate       chan struct{}   // holds one element while a checkpoint is taken or the table replaced, I/O and all
+	gate       chan struct{}   // the lock of a checkpoint or a replacement of the table; also held during I/O
 	saved      savedCheckpoint // guarded by gate
 	noteOnDisk []byte          // the content of noteFile, or nil; guarded by gate
 	hashing    sync.WaitGroup  // digests of the table
@@ -152,12 +154,12 @@ type Volume struct {
 	// applyMu is held while one entry is applied, its object I/O included, so that a checkpoint
 	// sees the volume between two entries. Its holder may read what mu guards without mu.
 	applyMu    ticketLock
-	op         Op          // decoded here, to use its memory again
+	op         Op          // the buffer for decoding
 	pieces     []piece     // of the current write
-	after      effects     // on objects: of the current entry, or what RemoveDeferred still has to do of the last one
+	after      effects     // those of the current entry, or those of the last one that wait for RemoveDeferred
 	comparison *comparison // the last VerifyRange's, which may still read; nil: none yet
 
-	mu         sync.RWMutex // guards below; not held across I/O
+	mu         sync.RWMutex // guards the fields below; not held across I/O
 	table      table
 	replyCache replyCache
 	conf       []byte
@@ -172,7 +174,7 @@ type Volume struct {
 	sources     mergeSources
 }
 
-// Info returns what the volume was made with.
+// Info returns the properties that the volume was created with.
 func (v *Volume) Info() Info { return v.info }
 
 // Applied returns the index and term of the last entry applied.
@@ -182,8 +184,8 @@ func (v *Volume) Applied() (index, term uint64) {
 	return v.applied, v.term
 }
 
-// Newest returns a time that no file's ctime is later than. Where the clock says no more than that, it was ahead, and
-// what is stamped now is to be exact (StampTime).
+// Newest returns an upper bound for the ctime of all files. If the clock is not past it, a clock was ahead
+// earlier, and new operations must be stamped as exact (StampTime).
 func (v *Volume) Newest() int64 {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -206,7 +208,7 @@ func (v *Volume) Conf() []byte {
 	return v.conf
 }
 
-// DirtyBytes returns about how many bytes of objects nobody has had the disk write yet.
+// DirtyBytes returns about how many bytes of objects are waiting for their write-back to begin.
 func (v *Volume) DirtyBytes() int64 {
 	_, _, n := v.objects.Stats()
 	return n
@@ -226,7 +228,7 @@ func (v *Volume) UsedBytes() uint64 {
 	return v.table.blocks * disk.BlockBytes
 }
 
-// Stats is what a volume's replica shows of itself.
+// Stats has the statistics of a replica.
 type Stats struct {
 	Files        int    // of every type
 	UsedBytes    uint64 // allocated to files and snapshots, in blocks of 4 KiB; the same on every replica
@@ -250,8 +252,8 @@ func (v *Volume) Stat() Stats {
 	return s
 }
 
-// fail makes err the reason why this replica is broken, unless there is one already, and gives
-// the reason.
+// fail records err as the reason why this replica is broken, unless it has one already. It returns the
+// recorded reason.
 func (v *Volume) fail(err error) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -271,8 +273,8 @@ func (v *Volume) broken() error {
 	return v.failure
 }
 
-// Close closes the objects, after a checkpoint or an Apply in progress. It makes nothing durable:
-// what is not in a checkpoint comes back from the log. It may be called twice.
+// Close waits for a checkpoint or an Apply in progress, and closes the objects. It makes nothing durable,
+// because the log has everything after the last checkpoint. It may be called twice.
 func (v *Volume) Close() error {
 	v.gate <- struct{}{}
 	defer func() { <-v.gate }()

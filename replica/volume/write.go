@@ -11,8 +11,8 @@ import (
 	"trinas/replica/volume/internal/object"
 )
 
-// PunchBytes is the shortest run of zero blocks that is worth a hole where blocks are allocated:
-// shorter ones would only break the object into pieces.
+// PunchBytes is the shortest run of zeros that is punched out of allocated blocks. Shorter holes would only
+// fragment the object.
 const PunchBytes = 64 << 10
 
 // piece is a part of a write: bytes to write, or a hole to punch.
@@ -21,7 +21,8 @@ type piece struct {
 	hole     bool   // off and end are multiples of the block size
 }
 
-// write is WRITE (RFC 1813 §3.3.7), and DEALLOCATE (RFC 7862 §15.4). d, if there is one, has the bytes.
+// write applies WRITE (RFC 1813 §3.3.7) and DEALLOCATE (RFC 7862 §15.4). If d is not nil, it has already
+// stored the bytes.
 func (v *Volume) write(index, term uint64, op *Op, d *IndirectWrite, r *Result) error {
 	in, e := v.table.find(op.File, op.Gen)
 	if e == OK {
@@ -76,7 +77,7 @@ func (v *Volume) write(index, term uint64, op *Op, d *IndirectWrite, r *Result) 
 	return nil
 }
 
-// unprepared passes over a write that lacks bytes which Apply must not read.
+// unprepared skips a write that lacks bytes which Apply must not read.
 func (v *Volume) unprepared(index, term uint64, r *Result) error {
 	*r = Result{Err: EUNPREPARED}
 	v.mu.Lock()
@@ -93,7 +94,7 @@ func (in *inode) admits(op *Op) Errno {
 	return in.fence.refuses(op)
 }
 
-// checkWrite is admits, whichever node the write comes from.
+// checkWrite is admits without the check of the writing node.
 func (in *inode) checkWrite(op *Op) Errno {
 	if e := in.regular(); e != OK {
 		return e
@@ -151,7 +152,7 @@ func (v *Volume) writeObject(in *inode, off uint64, data []byte) error {
 			err = v.writePiece(o.File, in.blocks(), data[p.off-off:p.end-off], p.off)
 		}
 		if err == nil && !p.hole && p.end >= in.size {
-			err = v.cureLastBlock(o.File, id, data[p.off-off:p.end-off], p.end)
+			err = v.repairLastBlock(o.File, id, data[p.off-off:p.end-off], p.end)
 		}
 		if err != nil {
 			return err
@@ -161,9 +162,9 @@ func (v *Volume) writeObject(in *inode, off uint64, data []byte) error {
 	return v.objects.Settle()
 }
 
-// cureLastBlock follows a write of p that ends a file at byte end. If the file's last block is bad, and p
+// repairLastBlock follows a write of p that ends a file at byte end. If the file's last block is bad, and p
 // has all that the file holds of it, it writes that block as a whole.
-func (v *Volume) cureLastBlock(file *object.File, id ObjectID, p []byte, end uint64) error {
+func (v *Volume) repairLastBlock(file *object.File, id ObjectID, p []byte, end uint64) error {
 	n := end % disk.BlockBytes
 	if n == 0 || n > uint64(len(p)) || !v.objects.IsBad(id, end-n) {
 		return nil
@@ -174,19 +175,19 @@ func (v *Volume) cureLastBlock(file *object.File, id ObjectID, p []byte, end uin
 	return err
 }
 
-// directBytes is from where on bytes for blocks that held nothing are written past the kernel's memory: an image that
-// is restored would otherwise take as much memory of each node, and a second copy there. What overwrites blocks is
-// written through it, since it may hold them: a direct write of a range that is being read can leave a stale page there,
-// for which Linux fails the next sync.
+// directBytes is the size from which a write into unallocated blocks bypasses the page cache. A restored
+// image would otherwise fill the memory of each node, and cost another copy there. Overwrites use the page
+// cache, because it may hold those blocks. A direct write to a range that is being read can leave a stale
+// page, for which Linux fails the next sync.
 const directBytes = 256 << 10
 
-// directBuffers are of MaxIOBytes, aligned: an entry's bytes are not.
+// directBuffers has aligned buffers of MaxIOBytes, because an entry's bytes are not aligned.
 var directBuffers = sync.Pool{New: func() any {
 	b := disk.AlignedBytes(MaxIOBytes)
 	return &b
 }}
 
-// writePiece writes p into an object at off; x are the file's blocks before.
+// writePiece writes p into an object at off. x is the file's block map before the write.
 func (v *Volume) writePiece(file *object.File, x *extent.Map, p []byte, off uint64) error {
 	if len(p) < directBytes || len(p) > MaxIOBytes || off%disk.BlockBytes != 0 || len(p)%disk.BlockBytes != 0 || x.AnyAllocated(off, off+uint64(len(p))) ||
 		v.slowFlush.Load() { // each direct write would wait for one of the log's flushes
@@ -198,7 +199,7 @@ func (v *Volume) writePiece(file *object.File, x *extent.Map, p []byte, off uint
 	return file.WriteDirect((*b)[:copy(*b, p)], int64(off))
 }
 
-// written notes in the table what writeObject did.
+// written records the work of writeObject in the table.
 func (v *Volume) written(index uint64, in *inode, op *Op) {
 	x := in.blocks()
 	was := x.Blocks
@@ -221,8 +222,9 @@ func (v *Volume) written(index uint64, in *inode, op *Op) {
 	v.table.stamped(op.Time)
 }
 
-// cut appends to pieces what a write of data at off has to do. Zeros over holes are nothing to do; long runs of zero blocks are punched; all else is written. It
-// depends on nothing but data and table, so that every replica, and a replay, does the same.
+// cut appends the pieces for a write of data at off. It skips zeros over holes, punches long runs of zero
+// blocks, and writes everything else. It depends only on the data and the table, so every replica and every
+// replay does the same.
 func cut(pieces []piece, in *inode, off uint64, data []byte) []piece {
 	end := off + uint64(len(data))
 	for at := off; at < end; {
@@ -232,7 +234,7 @@ func cut(pieces []piece, in *inode, off uint64, data []byte) []piece {
 			at = stop
 			continue
 		}
-		// A run of zero blocks, the first and last maybe in part.
+		// A run of zero blocks, of which the first and the last may be partial.
 		for stop < end && object.IsZero(data[stop-off:min(end, stop+disk.BlockBytes)-off]) {
 			stop = min(end, stop+disk.BlockBytes)
 		}
@@ -242,7 +244,7 @@ func cut(pieces []piece, in *inode, off uint64, data []byte) []piece {
 	return pieces
 }
 
-// cutZeros appends what to do for zeros from at to end.
+// cutZeros appends the pieces for zeros from at to end.
 func cutZeros(pieces []piece, in *inode, at, end uint64) []piece {
 	from, to := extent.BlocksOf(at)*disk.BlockBytes, end/disk.BlockBytes*disk.BlockBytes
 	if to < from+PunchBytes {
@@ -255,7 +257,7 @@ func cutZeros(pieces []piece, in *inode, at, end uint64) []piece {
 	return zeroBlocks(pieces, in, to, end)
 }
 
-// zeroBlocks appends those of the blocks that are no holes, to be written.
+// zeroBlocks appends a write of zeros for those of the blocks that hold data.
 func zeroBlocks(pieces []piece, in *inode, at, end uint64) []piece {
 	for at < end {
 		stop := min(end, (at/disk.BlockBytes+1)*disk.BlockBytes)
@@ -267,7 +269,7 @@ func zeroBlocks(pieces []piece, in *inode, at, end uint64) []piece {
 	return pieces
 }
 
-// extend appends bytes to write, to the last piece if they follow it.
+// extend appends bytes to write, or extends the last piece if they follow it.
 func extend(pieces []piece, at, end uint64) []piece {
 	if n := len(pieces); n > 0 && !pieces[n-1].hole && pieces[n-1].end == at {
 		pieces[n-1].end = end

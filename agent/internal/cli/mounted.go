@@ -25,8 +25,8 @@ func (c *cli) mountedCommand() *cobra.Command {
 	}
 }
 
-// ownMounts are the directories, the last mounted first, without those that a line would not show as they are: whoever reads lines would take
-// another directory for them.
+// ownMounts returns the directories, the last mounted first. It leaves out those that cannot be printed as
+// one plain line, because a script would read them as another directory.
 func ownMounts(all []mounts.Mount, addresses []string) []string {
 	dirs := []string{}
 	for _, m := range all {

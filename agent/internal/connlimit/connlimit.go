@@ -15,8 +15,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// limitListener is a listener with places for so many connections. When all are taken a new one gets the place of the oldest one of
-// whoever has the most: nobody shuts others out, however many he opens, and nobody waits.
+// limitListener limits the number of connections. At the limit, a new one replaces the oldest one of the
+// client that has the most. So no client can lock others out or make them wait, however many connections it
+// opens.
 type limitListener struct {
 	net.Listener
 	most int

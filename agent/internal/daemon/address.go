@@ -10,10 +10,12 @@ import (
 	"trinas/replica"
 )
 
-// addressEvery is how often the agent looks whether this host's address is still the one that the other nodes know.
+// addressEvery is how often the agent checks whether this host still has the address that the other nodes
+// know.
 const addressEvery = 10 * time.Second
 
-// keepLinks returns the node its fallback addresses, and the order in which nodes win a split. Both may come from corosync.conf.
+// keepLinks gives the node its fallback addresses, and the order in which nodes win a split. Both may come
+// from corosync.conf.
 func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
 	advertise := func(corosync pve.Corosync) {
 		var order []string
@@ -29,7 +31,7 @@ func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
 	d.background.Go(func() {
 		tick := time.NewTicker(addressEvery)
 		defer tick.Stop()
-		var corosync pve.Corosync // the last that could be read: the cluster file system may be down just when it matters
+		var corosync pve.Corosync // the last readable version, because the cluster file system may be down just when it is needed
 		for {
 			if d.config.PVE.Dir != "" {
 				if read, err := d.proxmox().Corosync(); err == nil {
@@ -46,7 +48,8 @@ func (d *daemon) keepLinks(ctx context.Context, node *replica.Node) {
 	})
 }
 
-// keepAddress has the node tell the others where it is: it may have come to another address since it ran last, or while it runs.
+// keepAddress has the node advertise its address, which may have changed since its last run, or may change
+// during this one.
 func (d *daemon) keepAddress(ctx context.Context, node *replica.Node) {
 	d.background.Go(func() {
 		tick := time.NewTicker(addressEvery)
@@ -79,7 +82,7 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// locateNodes is where Proxmox knows its nodes to be.
+// locateNodes returns a function that reads the nodes' addresses from Proxmox.
 func locateNodes(dir pve.Dir) func(context.Context) map[string]string {
 	return func(context.Context) map[string]string {
 		if !dir.Present() {
@@ -87,7 +90,7 @@ func locateNodes(dir pve.Dir) func(context.Context) map[string]string {
 		}
 		q, err := dir.Quorum()
 		if err != nil {
-			return nil // it is asked again
+			return nil // the caller tries again
 		}
 		return q.Addresses
 	}

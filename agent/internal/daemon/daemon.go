@@ -38,7 +38,7 @@ type daemon struct {
 	version string
 	pprof   string      // address, "": none
 	files   disk.FS     // the data directory
-	revoked atomic.Bool // files is of no further use
+	revoked atomic.Bool // this run may no longer use files
 
 	diskFailure error        // why this run is diskless; nil: it is not
 	ending      chan error   // ends Run; capacity 1
@@ -71,20 +71,20 @@ type daemon struct {
 	handlers ask.Handlers                  // for the requests of agents; never changes
 	reporter *report.Agent                 // never changes
 
-	// member has the services once the data directory has an identity, from the start or by Init
-	// or Join.
+	// member receives the services once the data directory has an identity: at the start, or through Init or
+	// Join.
 	member chan *services
-	// background is what runs beside Run: keeping or taking up invitations of Proxmox. It ends with
-	// stopBesides.
-	background  sync.WaitGroup
-	haRules     ha.Watcher
-	hungGuests  ha.HungGuests
-	nextStart   preflight.Watcher
-	stayedOff   power.StayedOff
-	released    atomic.Bool // no disk is still active here from an earlier boot
-	risks       atomic.Pointer[[]replica.Problem]
-	stopBesides context.CancelFunc
-	// entering is held by Init and Join, so that only one of them makes the identity.
+	// background has the goroutines that run beside Run, such as those for Proxmox's invitations. stopBackground
+	// ends them.
+	background     sync.WaitGroup
+	haRules        ha.Watcher
+	hungGuests     ha.HungGuests
+	nextStart      preflight.Watcher
+	stayedOff      power.StayedOff
+	released       atomic.Bool // no disk is still active here from an earlier boot
+	risks          atomic.Pointer[[]replica.Problem]
+	stopBackground context.CancelFunc
+	// entering is held by Init and Join, so that only one of them creates the identity.
 	entering sync.Mutex
 	founded  bool // by Init; set before member has the services
 
@@ -97,12 +97,12 @@ type daemon struct {
 	lacks        error                 // why there is no data directory yet
 	joinError    string                // why the last automatic join has failed
 	removed      *replica.RemovedError // the directory is a former member's
-	limits       config.Limits         // those that node was opened with
+	limits       config.Limits         // the limits with which the node was opened
 	services     *services             // once there is a node
 	servingDisks *drive.Server         // services.disks, once it serves a socket
 	serving      *nfsgw.Server         // gateway, while it serves
 	load         *monitor.Monitor      // once there is a node
-	drilled      *drill.Host           // drills, while they may be asked
+	drilled      *drill.Host           // drills, while it accepts requests
 	page         *web.Server           // while it serves
 	unserved     map[string]error      // why metrics.listen or web.listen is not served
 }
@@ -152,8 +152,8 @@ func (d *daemon) filesIn(dir string) disk.FS {
 	return d.throttle.Over(revocable{disk.OS(dir), &d.revoked}, replica.LogDir)
 }
 
-// Run starts the agent, waits until ctx ends or a part of it fails, and stops it. It returns nil
-// only after a stop that was asked for, and a *nextRun if the process is to continue.
+// Run starts the agent, waits until ctx ends or a part of it fails, and stops it. It returns nil only after a
+// requested stop, and a *nextRun if the process is to continue.
 func (d *daemon) Run(ctx context.Context) (err error) {
 	defer func() {
 		if ctx.Err() != nil {
@@ -166,7 +166,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		}
 	}()
 	beside, stop := context.WithCancel(ctx)
-	d.stopBesides = stop
+	d.stopBackground = stop
 	d.background.Go(func() { keepTimersCoarse(beside, d.log) })
 	d.warnOfConfig()
 
@@ -192,7 +192,8 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 		return err
 	}
 	d.haveDataDir()
-	// A member answers once its parts have started. Before, it would tell the plugin that it has no NFS.
+	// A member serves the control API only once its parts have started. Before that, it would tell the plugin
+	// that it has no NFS.
 	if d.currentNode() != nil {
 		_, err = d.controlSocket.open(d.config.Control.Socket)
 	} else {
@@ -235,7 +236,7 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	d.background.Go(func() { d.readyWhenServing(beside, node) })
 	diskFailed := make(chan error, 1)
 	if d.diskFailure != nil {
-		go d.awaitDisk(beside, node) // nobody can wait for it
+		go d.awaitDisk(beside, node) // it may hang, so nothing waits for it
 		d.background.Go(func() { d.endWhenMoved(beside) })
 	} else if !node.IsWitness() {
 		d.background.Go(func() {
@@ -281,7 +282,7 @@ func (d *daemon) nodeStopped(ctx context.Context, node *replica.Node) error {
 	return err
 }
 
-// serveGuests starts all that is there for guests, of which a witness has nothing.
+// serveGuests starts all services for guests. A witness has none of them.
 func (d *daemon) serveGuests(beside context.Context, s *services) (failed <-chan error, err error) {
 	node := s.node
 	if node.IsWitness() {

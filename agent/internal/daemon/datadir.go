@@ -12,13 +12,14 @@ import (
 	"trinas/replica/disk"
 )
 
-// This file is how the agent comes to its data directory, whose disk may be mounted after the agent has started (nofail), or never.
+// This file waits for the data directory, whose disk may be mounted after the agent has started (nofail), or
+// never.
 
 const (
 	dataDirEvery = time.Second
-	// dataDirPatience is how long systemd waits too, so that guests start after their storage. A disk of this node is there by then; one
-	// over a network is mounted only when the agent is ready.
-	dataDirPatience = 30 * time.Second
+	// dataDirWait is how long systemd waits too, so that guests start after their storage. A local disk is
+	// mounted by then. A network disk is mounted only once the agent is ready.
+	dataDirWait = 30 * time.Second
 )
 
 // takeDataDir waits for the data directory, and locks it.
@@ -32,29 +33,29 @@ func (d *daemon) takeDataDir(ctx context.Context) error {
 	return nil
 }
 
-// awaitDataDir returns when the data directory can be used, or ctx ends. Meanwhile the journal, systemd and the control API say what is
-// waited for. A member that can run without it waits only for log.stuck_after.
+// awaitDataDir returns when the data directory is usable, or ctx ends. Meanwhile the journal, systemd and the
+// control API report the cause of the wait. A member that can run diskless waits only for log.stuck_after.
 func (d *daemon) awaitDataDir(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	look := func() error { return d.host().Look() }
+	check := func() error { return d.host().Look() }
 	var giveUp <-chan time.Time
 	if _, ok := d.savedMember(); ok {
 		giveUp = time.After(time.Duration(d.config.Log.StuckAfter))
-		look = func() error {
+		check = func() error {
 			if _, err := d.checkDisk(); !disk.IsNoSpace(err) { // a start can use the ballast
 				return err
 			}
 			return nil
 		}
 	}
-	looks := make(chan error)
-	go lookForDataDir(ctx, look, looks)
-	ready := time.After(dataDirPatience)
+	results := make(chan error)
+	go pollDataDir(ctx, check, results)
+	ready := time.After(dataDirWait)
 	var silent error = &datadir.Missing{Dir: d.config.DataDir, Cause: "it does not answer", Do: "see whether its disk, or what mounts it, hangs"}
 	for why := silent; ; {
 		select {
-		case why = <-looks:
+		case why = <-results:
 			if why == nil {
 				return nil
 			}
@@ -74,13 +75,13 @@ func (d *daemon) awaitDataDir(ctx context.Context) error {
 	}
 }
 
-// lookForDataDir tells what each look has found. One that hangs holds up nobody else.
-func lookForDataDir(ctx context.Context, look func() error, looks chan<- error) {
+// pollDataDir sends the result of each check. It has its own goroutine, because a check may hang.
+func pollDataDir(ctx context.Context, check func() error, results chan<- error) {
 	tick := time.NewTicker(dataDirEvery)
 	defer tick.Stop()
 	for {
 		select {
-		case looks <- look():
+		case results <- check():
 		case <-ctx.Done():
 			return
 		}
@@ -92,10 +93,10 @@ func lookForDataDir(ctx context.Context, look func() error, looks chan<- error) 
 	}
 }
 
-// ownDataDir reports whether nobody has chosen the directory: then the agent may make it.
+// ownDataDir reports whether the data directory is the default one, which the agent may create.
 func (d *daemon) ownDataDir() bool { return d.config.DataDir == d.defaultDir }
 
-// lackDataDir tells why there is no data directory yet, once for each reason.
+// lackDataDir reports why there is no data directory yet, once for each reason.
 func (d *daemon) lackDataDir(why error) error {
 	d.mu.Lock()
 	told := d.lacks != nil && d.lacks.Error() == why.Error()
@@ -114,7 +115,7 @@ func (d *daemon) lackDataDir(why error) error {
 
 // openNodeWhenItFits is openNode, which it repeats while the disk is too full for a start, until ctx ends.
 func (d *daemon) openNodeWhenItFits(ctx context.Context) error {
-	ready := time.After(dataDirPatience)
+	ready := time.After(dataDirWait)
 	for {
 		err := d.openNode()
 		if !disk.IsNoSpace(err) || d.diskFailure != nil {
@@ -135,7 +136,7 @@ func (d *daemon) openNodeWhenItFits(ctx context.Context) error {
 	}
 }
 
-// haveDataDir ends what lackDataDir began.
+// haveDataDir clears what lackDataDir has reported.
 func (d *daemon) haveDataDir() {
 	d.mu.Lock()
 	lacked := d.lacks != nil
@@ -146,11 +147,11 @@ func (d *daemon) haveDataDir() {
 	}
 }
 
-// followMount goes over to a disk that was mounted over the data directory, as one without a unit can be at any time (ZFS). It is for an
-// agent that has no node: below the disk there was none.
+// followMount switches to a disk that was mounted over the data directory. A disk without a mount unit, as
+// with ZFS, can be mounted at any time. It is for an agent that has found no node in the covered directory.
 func (d *daemon) followMount() error {
 	if !d.entering.TryLock() {
-		return nil // a cluster is being made or joined
+		return nil // a cluster is being created or joined
 	}
 	defer d.entering.Unlock()
 	if d.currentNode() != nil || !d.lock.Covered(d.config.DataDir) {
@@ -183,7 +184,7 @@ func (d *daemon) lockDataDir() error {
 
 func (d *daemon) unlockDataDir() error {
 	if d.lock == nil || d.hung {
-		return nil // the lock goes with the last thread that could write
+		return nil // the lock is released with the last thread that could write
 	}
 	return d.lock.Release()
 }

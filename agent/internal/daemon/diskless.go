@@ -17,7 +17,7 @@ import (
 	"trinas/replica/text"
 )
 
-// This file is how the agent outlives its data disk: it changes to a diskless run, and back.
+// This file lets the agent survive the loss of its data disk: it changes to a diskless run, and back.
 
 // stateDisk returns the files of the state directory, or nil if there is none.
 func (d *daemon) stateDisk() disk.FS {

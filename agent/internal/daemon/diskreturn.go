@@ -73,6 +73,6 @@ func (d *daemon) tryDisk(ctx context.Context, node *replica.Node) error {
 		}
 	}
 	next.revoked.Store(true)
-	go next.dropNode() // nobody can wait for it
+	go next.dropNode() // it may hang, so nothing waits for it
 	return fmt.Errorf("open data directory %s: %w", dir, err)
 }

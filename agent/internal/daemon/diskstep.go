@@ -79,7 +79,7 @@ func (d *daemon) openWhileDiskAnswers() error {
 	defer stop()
 	var reads atomic.Uint64
 	files := d.files
-	go func() { // nobody can wait for it
+	go func() { // it may hang, so nothing waits for it
 		for ctx.Err() == nil {
 			_ = replica.ReadDataDir(files) // the opening reports errors
 			reads.Add(1)

@@ -20,7 +20,7 @@ func (d *daemon) answerDrill(ctx context.Context, from string, body []byte) ([]b
 	return host.Answer(ctx, from, body)
 }
 
-// takePartInDrills lets this node strike and be struck, through its own gateway.
+// takePartInDrills lets this node inject and suffer the faults of drills. Its probe uses its own gateway.
 func (d *daemon) takePartInDrills(node *replica.Node) (err error) {
 	address, privileged := d.gateway.Addrs()[0].String(), d.config.NFS.PrivilegedPorts
 	dir, _ := d.ownDir()
@@ -49,7 +49,7 @@ func (d *daemon) setDrilled(host *drill.Host) {
 	d.drilled = host
 }
 
-// leaveDrills ends this node's part; another start of the agent continues with it.
+// leaveDrills stops this node's part in a drill. The next start of the agent continues it.
 func (d *daemon) leaveDrills() {
 	if d.drills != nil {
 		d.setDrilled(nil)

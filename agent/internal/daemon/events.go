@@ -20,10 +20,10 @@ const eventsTopic ask.Topic[eventsRequest, []journal.Entry] = "events"
 
 const (
 	eventsWait = time.Second     // for a node's answer
-	sameWithin = 5 * time.Second // of two nodes that tell the same thing; their clocks differ too
+	sameWithin = 5 * time.Second // two nodes' reports within this time are of one event; this allows for their clocks too
 )
 
-// eventsRequest asks for what has happened after a moment, by the asked node's clock.
+// eventsRequest asks for the events after a time on the clock of the node that answers.
 type eventsRequest struct {
 	Since time.Time `json:"since"`
 }
@@ -32,7 +32,7 @@ func (d *daemon) answerEvents(_ context.Context, _ string, req eventsRequest) ([
 	return d.ring.Since(req.Since), nil
 }
 
-// Events gathers what has happened on all nodes after a moment, in eventsWait at most.
+// Events gathers the events of all nodes after a time. It takes at most eventsWait.
 func (d *daemon) Events(ctx context.Context, since time.Time) control.Events {
 	node := d.currentNode()
 	if node == nil {
@@ -84,8 +84,8 @@ func describeEvents(events []control.Event, members []replica.NodeStatus) []cont
 	return events
 }
 
-// mergeEvents puts what nodes tell in order, and makes one of what several tell of the same thing: the
-// first one's, with the longest time that it took anybody.
+// mergeEvents sorts the nodes' events, and merges those that several nodes report. It keeps the first report,
+// with the longest duration that any node has measured.
 func mergeEvents(all []journal.Entry) []control.Event {
 	slices.SortStableFunc(all, func(a, b journal.Entry) int { return a.Time.Compare(b.Time) })
 	shared := map[string]bool{}
@@ -93,7 +93,7 @@ func mergeEvents(all []journal.Entry) []control.Event {
 		shared[e.Name] = e.Shared
 	}
 	out := []control.Event{}
-	newest := map[string]int{} // by what it is about: the last one's place in out
+	newest := map[string]int{} // the index in out of the last event with each subject
 	for _, e := range all {
 		about := strings.Join([]string{e.Event, e.Volume, e.Peer, e.Details["group"], e.Details["primary"], e.Details["term"]}, "\x00")
 		if i, seen := newest[about]; seen && shared[e.Event] && e.Time.Sub(out[i].Time) < sameWithin && !slices.Contains(out[i].Nodes, e.Node) {
@@ -108,8 +108,8 @@ func mergeEvents(all []journal.Entry) []control.Event {
 	return out
 }
 
-// keepEvents takes up the events that an earlier run has kept, and keeps those of this one from now on: a
-// directory without an identity stays empty.
+// keepEvents loads the events of earlier runs, and stores those of this run from now on. That begins only
+// here, so that a directory without an identity stays empty.
 func (d *daemon) keepEvents(ctx context.Context) error {
 	dir, _ := d.ownDir()
 	if !d.eventsLoaded {

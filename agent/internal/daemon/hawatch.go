@@ -41,10 +41,10 @@ func (d *daemon) watchHA(ctx context.Context, node *replica.Node) {
 	})
 }
 
-// awaitProxmox waits until Proxmox's cluster file system is there and has this node, and returns Proxmox's name of
-// it.
+// awaitProxmox waits until Proxmox's cluster file system is mounted and lists this node. It returns the
+// node's name in Proxmox.
 func awaitProxmox(ctx context.Context, dir pve.Dir, name string) string {
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(acceptEvery)
 	defer tick.Stop()
 	for {
 		if found := ha.LocalNode(dir, name); found != "" {

@@ -12,21 +12,22 @@ import (
 	"trinas/agent/pve"
 )
 
-// hostNames are the full names by which browsers may ask this node over HTTP where nobody has to log in. A web page anywhere can have its own name lead
-// to this node's address, and the browser that shows it then reads what is here (DNS rebinding); but it asks by that page's name. Prometheus and
-// curl may ask by any name: unlike browsers, whatever a page's scripts do, they send no Accept-Language (Fetch, HTTP-network-or-cache fetch).
+// hostNames are the fully qualified names that browsers may use for this node's HTTP servers without a login.
+// This prevents DNS rebinding: any web page can point its own name at this node's address, and then read its
+// replies, but the request has that page's name. Prometheus and curl may use any name. They send no
+// Accept-Language, which a browser sends whatever a page's scripts do (Fetch, HTTP-network-or-cache fetch).
 type hostNames []string
 
 const hostsFile = "/etc/hosts"
 
-// ownNames are this machine's name, and those that the file hosts (hosts(5)) has beside it.
+// ownNames returns this machine's name, and its other names in the file hosts (hosts(5)).
 func ownNames(hosts string) hostNames {
 	own, err := os.Hostname()
 	if err != nil {
 		return nil
 	}
 	names := hostNames{own}
-	b, _ := os.ReadFile(hosts) // without it the name alone holds
+	b, _ := os.ReadFile(hosts) // without that file, only the machine's name is accepted
 	for line := range strings.Lines(string(b)) {
 		line, _, _ = strings.Cut(line, "#")
 		if f := strings.Fields(line); len(f) > 1 && slices.Contains(f[1:], own) {
@@ -36,7 +37,8 @@ func ownNames(hosts string) hostNames {
 	return names
 }
 
-// good reports whether a Host header names this node: by an address, or by a name that is its own or has no dot, as no page's on the Internet.
+// good reports whether a Host header names this node. That is an IP address, one of its names, or a name
+// without a dot, which no page on the Internet has.
 func (n hostNames) good(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -48,7 +50,7 @@ func (n hostNames) good(host string) bool {
 	return slices.ContainsFunc(n, func(name string) bool { return strings.EqualFold(name, host) })
 }
 
-// only refuses browsers' requests by other names.
+// only refuses the requests of browsers that use another name.
 func (n hostNames) only(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, browser := r.Header["Accept-Language"]; browser && !n.good(r.Host) {

@@ -6,7 +6,7 @@ import (
 	"trinas/agent/image"
 )
 
-// ImageUse tells who uses an image, on all nodes.
+// ImageUse returns the users of an image on all nodes.
 func (d *daemon) ImageUse(ctx context.Context, volume, path string) (image.Use, error) {
 	s, err := d.currentServices()
 	if err != nil {
@@ -15,7 +15,7 @@ func (d *daemon) ImageUse(ctx context.Context, volume, path string) (image.Use, 
 	return s.guarded.Use(ctx, volume, path)
 }
 
-// ForgetUser is told that a user without a connection has closed an image.
+// ForgetUser records that a user without a connection has closed an image.
 func (d *daemon) ForgetUser(ctx context.Context, volume, path string, pid int) error {
 	s, err := d.currentServices()
 	if err != nil {
@@ -24,7 +24,7 @@ func (d *daemon) ForgetUser(ctx context.Context, volume, path string, pid int) e
 	return s.guarded.Forget(ctx, volume, path, pid)
 }
 
-// ForceDeleteVolume deletes a volume whatever is active in it.
+// ForceDeleteVolume deletes a volume even if it has active images.
 func (d *daemon) ForceDeleteVolume(ctx context.Context, name string) error {
 	s, err := d.currentServices()
 	if err != nil {

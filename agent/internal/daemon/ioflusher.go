@@ -8,14 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// becomeIOFlusher tells the kernel that this process is part of the path by which memory is
-// cleaned (prctl(2), PR_SET_IO_FLUSHER): its own allocations must then not wait for a loopback NFS
-// mount that waits for us.
+// becomeIOFlusher tells the kernel that this process takes part in writing back dirty memory (prctl(2),
+// PR_SET_IO_FLUSHER). Its own allocations then do not wait for a loopback NFS mount, which in turn waits for
+// this process.
 //
-// The state belongs to a thread and is inherited by threads it starts later, but Go's runtime has
-// started some already. It is also kept by execve(2): so the first time around the thread that
-// has it starts the program again, in place: the process id stays, and systemd's sockets with it. By its path, whose last part is the name that top, ss and the kernel's messages have
-// for the process and each of its threads. When an upgrade has replaced the file just now, it is the new program that continues.
+// The state belongs to a thread, and new threads inherit it, but Go's runtime has already started some.
+// execve(2) keeps the state too. So on the first call, the thread that has it executes the program again,
+// which keeps the process ID and systemd's sockets. It uses the program's path, because that gives the
+// process the name that top, ss and the kernel's messages show. If an upgrade has just replaced the file, the
+// new program runs.
 func becomeIOFlusher() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

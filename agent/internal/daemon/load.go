@@ -15,7 +15,7 @@ import (
 func (d *daemon) startMonitor(s *services) error {
 	dataDir := d.config.DataDir
 	if d.diskFailure != nil {
-		dataDir = "" // a look at it may hang
+		dataDir = "" // an access to it may hang
 	}
 	c := monitor.Config{Node: s.node, Name: s.node.Name(), Host: renamedHost(s.node.Name()), DataDir: dataDir, Proxmox: d.proxmox(),
 		Interval: time.Duration(d.config.Load.Interval), Log: d.log, Activity: d.takeActivity,

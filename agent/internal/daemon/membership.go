@@ -15,7 +15,7 @@ import (
 	"trinas/replica"
 )
 
-// This file is the daemon as the control API sees it (control.Agent).
+// This file implements control.Agent.
 
 // About describes the daemon.
 func (d *daemon) About() control.About {
@@ -84,8 +84,8 @@ func (d *daemon) Join(ctx context.Context, name, address, token string, witness 
 	return err
 }
 
-// JoinWith makes this node a member of the cluster that the node at address belongs to. Without a
-// port it is the one that agents listen on where nothing else is configured.
+// JoinWith makes this node a member of the cluster that the node at address belongs to. An address without a
+// port gets the default one.
 func (d *daemon) JoinWith(ctx context.Context, name, address, token string, witness bool, o control.SetupOptions) (control.Setup, error) {
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		address = net.JoinHostPort(strings.Trim(address, "[]"), config.PeerPort)
@@ -97,8 +97,8 @@ func (d *daemon) JoinWith(ctx context.Context, name, address, token string, witn
 	})
 }
 
-// enter chooses a data directory and an address, gives the directory an identity by makeIdentity,
-// opens the node, and lets Run continue. name "": as configured.
+// enter chooses a data directory and an address, gives the directory an identity with makeIdentity, opens the
+// node, and lets Run continue. An empty name means the configured one.
 func (d *daemon) enter(ctx context.Context, name, token string, r setup.Request, makeIdentity func(replica.Options, string) error) (control.Setup, error) {
 	if name == "" {
 		name = d.config.Node.Name
@@ -150,9 +150,9 @@ func (d *daemon) mayEnter(ctx context.Context) error {
 	return nil
 }
 
-// openNew makes the identity and opens the node. The port for the other nodes is taken before the
-// cluster hears of this node: one that is in use must not leave a member that cannot be reached,
-// and the cluster connects back before it admits a node.
+// openNew creates the identity and opens the node. It binds the port for the other nodes before it contacts
+// the cluster. Otherwise a port that is in use would leave an unreachable member. Also, the cluster connects
+// back before it admits a node.
 func (d *daemon) openNew(name string, plan setup.Plan, makeIdentity func(replica.Options, string) error) (*replica.Node, error) {
 	listener, err := net.Listen("tcp", d.config.Peer.Listen)
 	if err != nil {

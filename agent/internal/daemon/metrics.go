@@ -8,8 +8,7 @@ import (
 	"trinas/agent/metrics"
 )
 
-// serveMetrics shows the agent's metrics to Prometheus where metrics.listen says so. That it cannot is no
-// reason to be without an agent.
+// serveMetrics serves the agent's metrics at metrics.listen. If that fails, the agent runs without them.
 func (d *daemon) serveMetrics() {
 	address := d.config.Metrics.Listen
 	if address == "" {
@@ -40,7 +39,7 @@ func (d *daemon) metricsNode() metrics.Node {
 	return nil
 }
 
-// ownLoad is this machine's newest report; nil: none yet.
+// ownLoad returns this machine's newest load report, or nil if there is none yet.
 func (d *daemon) ownLoad() *load.Report {
 	keeper := d.loadMonitor()
 	if keeper == nil {

@@ -16,8 +16,8 @@ import (
 	"trinas/replica/volume"
 )
 
-// listenNBD opens the socket of nbd.socket, unless systemd has handed it over. QEMU finds guests' disks there. An agent that cannot have it is one without: the
-// guests then take the files.
+// listenNBD opens nbd.socket, through which QEMU reaches the guests' disks, unless systemd has passed it in.
+// If that fails, the agent runs without NBD, and guests use the files over NFS.
 func (d *daemon) listenNBD() {
 	path := d.config.NBD.Socket
 	if path == "" {
@@ -37,7 +37,8 @@ func (d *daemon) listenNBD() {
 	d.nbd, d.diskPath = append(d.nbd, l), path
 }
 
-// newDisks makes the NBD server, which serveNBD starts. What is read and written counts as if it came by NFS.
+// newDisks creates the NBD server, which serveNBD starts. Its reads and writes are counted together with
+// those of NFS.
 func (d *daemon) newDisks(node *replica.Node) *drive.Server {
 	return drive.New(node, drive.Options{
 		HasSmallWrites: node.HasSmallWrites,
@@ -52,7 +53,7 @@ func (d *daemon) newDisks(node *replica.Node) *drive.Server {
 	})
 }
 
-// serveNBD starts to answer on the sockets for disks. The gateway serves already.
+// serveNBD begins to serve the NBD sockets. The gateway is already serving.
 func (d *daemon) serveNBD(disks *drive.Server) {
 	for _, l := range d.nbd {
 		disks.Serve(l)
@@ -93,7 +94,7 @@ func (d *daemon) currentDisks() *drive.Server {
 	return d.servingDisks
 }
 
-// diskStats is what was counted of guests' disks; nil: none are served.
+// diskStats returns the NBD server's statistics, or nil if it does not serve.
 func (d *daemon) diskStats() *drive.Stats {
 	if disks := d.currentDisks(); disks != nil {
 		return new(disks.Stats())
@@ -101,10 +102,11 @@ func (d *daemon) diskStats() *drive.Stats {
 	return nil
 }
 
-// stateWait is how long Disk waits to hear where an image is active: less than the storage plugin does.
+// stateWait is how long Disk waits to learn where an image is active. It is shorter than the storage plugin's
+// timeout.
 const stateWait = 3 * time.Second
 
-// Disk tells how QEMU reaches an image over NBD, also if there is no such image.
+// Disk describes how QEMU reaches an image over NBD, even if the image does not exist.
 func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, error) {
 	none := func(why any) (control.Disk, error) {
 		return control.Disk{}, fmt.Errorf("%w: %v", control.ErrNoDisks, why)
@@ -131,7 +133,7 @@ func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, e
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateWait)
 	defer cancel()
-	state, err := node.ImageState(ctx, volume, path) // an error: the connection will tell
+	state, err := node.ImageState(ctx, volume, path) // after an error, the NBD connection reports the cause
 	inactive := err == nil && !state.Stale && !slices.Contains(state.Writers, node.Name())
 	return control.Disk{Socket: d.diskPath, Export: drive.Name(volume, path), Inactive: inactive}, nil
 }

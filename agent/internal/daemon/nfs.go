@@ -16,10 +16,10 @@ import (
 	"trinas/replica"
 )
 
-// listenNFS takes the socket from systemd, which stands for the loopback addresses of nfs.listen,
-// or opens those: early, so that clients that come back while the log is replayed wait instead of
-// being refused (the Linux client then pauses for 3 s). All other addresses are left to the
-// gateway: that one of them cannot be had must not keep the node's own guests waiting. A Unix socket from systemd is for guests' disks.
+// listenNFS opens the loopback addresses of nfs.listen, or takes systemd's socket in their place. It runs
+// early, so that clients wait during the replay of the log. If they were refused, the Linux client would
+// pause for 3 s. The gateway opens all other addresses later, so that their failure cannot delay this node's
+// guests. A Unix socket from systemd is for NBD.
 func (d *daemon) listenNFS() error {
 	sockets, err := d.inheritedSockets()
 	if err != nil {
@@ -38,7 +38,7 @@ func (d *daemon) listenNFS() error {
 		}
 	}
 	for _, address := range d.config.NFS.Listen {
-		ip := netip.MustParseAddrPort(address).Addr() // Validate has seen it
+		ip := netip.MustParseAddrPort(address).Addr() // Validate has checked it
 		switch {
 		case socket != nil && (ip.IsLoopback() || address == socket.Addr().String()):
 		case socket == nil && (ip.IsLoopback() || ip.IsUnspecified()):
@@ -54,7 +54,7 @@ func (d *daemon) listenNFS() error {
 	return nil
 }
 
-// serveNFS starts to answer on the listeners, which are the gateway's from here on.
+// serveNFS begins to serve the listeners, which then belong to the gateway.
 func (d *daemon) serveNFS(node *imageusers.Node) error {
 	own := d.nfs
 	d.nfs = nil
@@ -112,7 +112,7 @@ func (d *daemon) closeListeners() error {
 	return errors.Join(errs...)
 }
 
-// addressesText is addresses with commas between.
+// addressesText joins addresses with commas.
 func addressesText(addrs []net.Addr) string {
 	texts := make([]string, len(addrs))
 	for i, a := range addrs {

@@ -18,8 +18,8 @@ import (
 	"trinas/replica"
 )
 
-// replicaOptions are the node's, without the address for the other nodes: only Init and Join need
-// one, and a host may have none that can be found out before it is configured.
+// replicaOptions returns the node's options, without its address for the other nodes. Only Init and Join need
+// that, and it may be unknown until the host is configured.
 func (d *daemon) replicaOptions(limits config.Limits, portSpeed config.Size) replica.Options {
 	c := d.config
 	name := ""
@@ -108,8 +108,8 @@ func (d *daemon) knownPeers() (addresses []string) {
 	return addresses
 }
 
-// openObjects is how many files of volumes may be kept open, each with up to three descriptors: half of what the agent may have, the other half
-// is for connections and the log.
+// openObjects returns how many files of volumes may stay open, each with up to three descriptors. They get
+// half of the agent's limit. The other half is for connections and the log.
 func openObjects() int {
 	var files unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
@@ -156,7 +156,7 @@ func (d *daemon) openNode() error {
 	return nil
 }
 
-// wasRemoved is not nil when the data directory is a former member's.
+// wasRemoved returns nil unless the data directory belongs to a removed member.
 func (d *daemon) wasRemoved() *replica.RemovedError {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -181,13 +181,13 @@ func (d *daemon) waitForMembership(ctx context.Context) (*services, error) {
 	d.systemd.Status(state)
 	d.systemd.Ready()
 	d.startPulse()
-	look := time.NewTicker(dataDirEvery)
-	defer look.Stop()
+	tick := time.NewTicker(dataDirEvery)
+	defer tick.Stop()
 	for {
 		select {
 		case s := <-d.member:
 			return s, nil
-		case <-look.C:
+		case <-tick.C:
 			if err := d.followChoice(); err != nil {
 				return nil, err
 			}
@@ -200,10 +200,11 @@ func (d *daemon) waitForMembership(ctx context.Context) (*services, error) {
 	}
 }
 
-// blockersTimeout is how long a stop waits for other nodes to say whether they can do without this one.
+// blockersTimeout is how long a stop waits for the other nodes to say whether they need this one.
 const blockersTimeout = 500 * time.Millisecond
 
-// warnOfBlockers tells the journal what this node's stop is about to block. The stop continues: systemd may have no choice.
+// warnOfBlockers logs what this node's stop will block. The stop continues, because systemd may have no
+// choice.
 func (d *daemon) warnOfBlockers(ctx context.Context) {
 	node := d.currentNode()
 	if node == nil || node.Err() != nil || isAlone(node) {
@@ -226,8 +227,8 @@ func isAlone(node *replica.Node) bool {
 	return !slices.ContainsFunc(st.Nodes, func(n replica.NodeStatus) bool { return n.Connected && n.ID != st.Node.ID })
 }
 
-// handOver gives away what the node leads. A volume that no other node could take over waits for
-// one, or for this one to come back.
+// handOver hands this node's primaries over. A volume that no other node can take over waits until one can,
+// or until this node is back.
 func (d *daemon) handOver(ctx context.Context) {
 	node := d.currentNode()
 	if node == nil || node.Err() != nil {
@@ -241,9 +242,9 @@ func (d *daemon) handOver(ctx context.Context) {
 	}
 }
 
-// stopNode stops the node. One that the disk holds up is left to the process's end.
+// stopNode stops the node. If a hanging disk blocks that, the node ends with the process.
 func (d *daemon) stopNode(ctx context.Context) error {
-	// A node that Init or Join is making right now must not be left behind.
+	// Init or Join may be creating a node right now, which must be stopped too.
 	d.entering.Lock()
 	defer d.entering.Unlock()
 	node := cmp.Or(d.currentNode(), d.offline)

@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// oomScore makes the kernel kill anything else first (proc_pid_oom_score_adj(5)); -1000, never, would
-// be wrong for a program that could itself be what leaks.
+// oomScore makes the kernel kill other processes first (proc_pid_oom_score_adj(5)). -1000 would exempt the
+// agent altogether, which is wrong if the agent itself leaks memory.
 const oomScore = -900
 
-// oomScoreFile is where this process's value stands.
+// oomScoreFile holds this process's value.
 const oomScoreFile = "/proc/self/oom_score_adj"
 
-// protectFromOOM tells the kernel that every guest of this node waits for this process when memory
-// runs out. A value that whoever started it has set, as systemd does, stays.
+// protectFromOOM lowers the agent's OOM score, because every guest of this node depends on it. It keeps a
+// value that the parent process has set, as systemd does.
 func protectFromOOM() error {
 	b, err := os.ReadFile(oomScoreFile)
 	if err != nil {

@@ -34,7 +34,7 @@ func (d *daemon) portProblems(node string) (problems []replica.Problem) {
 		return problems
 	}
 	for _, address := range d.further {
-		switch want := netip.MustParseAddrPort(address); { // Validate has seen it
+		switch want := netip.MustParseAddrPort(address); { // Validate has checked it
 		case want.Port() == 0 || slices.ContainsFunc(gateway.Addrs(), func(a net.Addr) bool { return covers(a, want) }):
 		case want.Addr().IsUnspecified():
 			add("nfs.listen: "+address+" includes the address of trinas.socket", "list this host's addresses one by one in nfs.listen")

@@ -67,7 +67,7 @@ func (d *daemon) runAll(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
-	defer d.controlSocket.close() // the last run may have made way for one that does not come
+	defer d.controlSocket.close() // the last run may have left it open for a next run that never starts
 	for {
 		var next *nextRun
 		if err := d.Run(ctx); !errors.As(err, &next) {

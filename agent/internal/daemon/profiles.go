@@ -8,8 +8,8 @@ import (
 	"net/netip"
 )
 
-// serveProfiles serves the runtime's profiles, for go tool pprof, where one was asked for. Only loopback addresses are
-// taken: profiles show memory.
+// serveProfiles serves the runtime's profiles for go tool pprof, if that was requested. It accepts only
+// loopback addresses, because profiles reveal memory.
 func (d *daemon) serveProfiles() error {
 	if d.pprof == "" {
 		return nil

@@ -17,35 +17,35 @@ import (
 	"trinas/replica"
 )
 
-// This file is how nodes of a Proxmox cluster join by themselves. The node that leads the cluster's
-// group leaves an invitation for every node of Proxmox that is no member, in the part of Proxmox's
-// cluster file system that only root may read; an agent that waits for a cluster takes its own up.
-// Root of any node of Proxmox is root of all of them, so the invitation gives away nothing.
+// This file lets the nodes of a Proxmox cluster join automatically. The leader of the cluster's group writes
+// an invitation for each Proxmox node that is no member. It goes into the part of Proxmox's cluster file
+// system that only root may read. An agent without a cluster accepts its own invitation. Root on any Proxmox
+// node is root on all of them, so an invitation grants no new rights.
 
 const (
 	inviteEvery  = 5 * time.Second  // how often the leader compares members with Proxmox's nodes
-	renewBefore  = 20 * time.Minute // an invitation's end at which it is created again
-	lookEvery    = 2 * time.Second  // how often a waiting agent looks for its invitation
-	acceptAgain  = time.Minute      // after which an invitation that did not work is tried again
+	renewBefore  = 20 * time.Minute // an invitation is renewed this long before it expires
+	acceptEvery  = 2 * time.Second  // how often a waiting agent checks for its invitation
+	acceptAgain  = time.Minute      // the delay before a failed invitation is tried again
 	acceptSooner = 5 * time.Second  // the same if this host lacked the disk or the network
-	acceptWithin = time.Minute      // how long one try may take
+	acceptWithin = time.Minute      // the timeout of one attempt
 )
 
 // inviter keeps the invitations of a cluster that this node is a member of.
 type inviter struct {
 	dir     pve.Dir
 	log     *slog.Logger
-	founded bool   // this node has made the cluster just now: takeOver is due
-	said    string // the last complaint, so that it is not repeated
+	founded bool   // this node has just created the cluster, so takeOver is due
+	said    string // the last logged error, so that it is not repeated
 }
 
-// cluster is what the inviter asks of the node.
+// cluster is the part of the node that the inviter uses.
 type cluster interface {
 	Status(ctx context.Context) replica.Status
 	NewToken(ctx context.Context, node string) (string, error)
 }
 
-// run keeps them until ctx ends.
+// run maintains the invitations until ctx ends.
 func (i *inviter) run(ctx context.Context, c cluster) {
 	ticker := time.NewTicker(inviteEvery)
 	defer ticker.Stop()
@@ -77,7 +77,8 @@ func (i *inviter) complain(ctx context.Context, err error) {
 	i.said = text
 }
 
-// keep makes the invitations what they should be. Only the leader does, so that there is one at a time.
+// keep creates, renews and withdraws invitations. Only the leader does that, so that there is one writer at a
+// time.
 func (i *inviter) keep(ctx context.Context, c cluster, now time.Time) error {
 	st := c.Status(ctx)
 	if st.Cluster.Primary == "" || st.Cluster.Primary != st.Node.Name {
@@ -113,13 +114,13 @@ func isMember(st replica.Status, name string) bool {
 func (i *inviter) withdraw(st replica.Status, name string) error {
 	inv, err := i.dir.Invitation(name)
 	if err != nil || inv.Cluster != st.Cluster.ID {
-		return nil // somebody else's
+		return nil // it belongs to another cluster
 	}
 	return i.dir.Withdraw(name)
 }
 
-// invite writes a node's invitation, unless there is a good one. Another cluster's that is still
-// good stays: two clusters must not fight over a node.
+// invite writes a node's invitation, unless it has a valid one. A valid invitation from another cluster
+// stays, so that two clusters do not compete for a node.
 func (i *inviter) invite(ctx context.Context, c cluster, st replica.Status, name string, now time.Time) error {
 	var addresses []string
 	for _, n := range st.Nodes {
@@ -135,7 +136,7 @@ func (i *inviter) invite(ctx context.Context, c cluster, st replica.Status, name
 		return fmt.Errorf("node %s is invited by another cluster, %q, until %s: remove priv/trinas/%s.json in %s if that one is gone",
 			name, old.ClusterName, old.Expires.Format(time.DateTime), strings.ToLower(name), i.dir)
 	case err == nil && old.Cluster == st.Cluster.ID && old.Expires.Sub(now) > renewBefore && slices.Equal(old.Addresses, addresses) &&
-		strings.HasSuffix(old.Token, st.Cluster.Authority): // it is void else: the keys were renewed
+		strings.HasSuffix(old.Token, st.Cluster.Authority): // otherwise the keys were renewed, and it is invalid
 		return nil
 	}
 	token, err := c.NewToken(ctx, name)
@@ -146,8 +147,8 @@ func (i *inviter) invite(ctx context.Context, c cluster, st replica.Status, name
 		Token: token, Expires: now.Add(replica.TokenLife).UTC()})
 }
 
-// takeOver forgets every other cluster's invitations: an admin who makes a new cluster means it for
-// all of Proxmox's nodes, and those of a former one would keep them from it. id is the new one's.
+// takeOver removes the invitations of all clusters but the one with this ID. An admin who creates a new
+// cluster wants it on all of Proxmox's nodes, and older invitations would keep them from joining.
 func (i *inviter) takeOver(id string) error {
 	names, err := i.dir.Invited()
 	for _, name := range names {
@@ -170,12 +171,12 @@ type invitee struct {
 
 	tried string    // the token that was tried last
 	again time.Time // when to try it again
-	said  string    // the last complaint
+	said  string    // the last logged error
 }
 
-// run takes an invitation up until one has worked or ctx ends.
+// run tries this node's invitations until one has worked or ctx ends.
 func (v *invitee) run(ctx context.Context) {
-	ticker := time.NewTicker(lookEvery)
+	ticker := time.NewTicker(acceptEvery)
 	defer ticker.Stop()
 	for {
 		if v.dir.Present() && v.accept(ctx, time.Now()) {
@@ -244,10 +245,11 @@ func (v *invitee) record(why string) {
 	v.said = why
 }
 
-// proxmox is Proxmox's cluster file system, through the door where there is one. "": Proxmox is left alone.
+// proxmox returns Proxmox's cluster file system, through the proxy if there is one. "" means that the agent
+// ignores Proxmox.
 func (d *daemon) proxmox() pve.Dir {
 	dir := pve.Dir(d.config.PVE.Dir)
-	if socket := os.Getenv(doorVariable); socket != "" && dir != "" {
+	if socket := os.Getenv(proxyVariable); socket != "" && dir != "" {
 		dir = dir.ViaProxy(socket)
 	}
 	return dir
@@ -278,5 +280,6 @@ func (d *daemon) keepInvitations(ctx context.Context, node *replica.Node) {
 	d.background.Go(func() { i.run(ctx, node) })
 }
 
-// doorVariable has, in the agent's environment, the socket of trinas-pve.service. The unit sets it, since its sandbox keeps /etc/pve away.
-const doorVariable = "TRINAS_PVE_DOOR"
+// proxyVariable names the socket of trinas-pve.service in the agent's environment. The unit sets it, because
+// its sandbox hides /etc/pve.
+const proxyVariable = "TRINAS_PVE_DOOR"

@@ -13,8 +13,8 @@ import (
 // beatEvery is how often the watchdog checks the node, and pings systemd's watchdog.
 const beatEvery = time.Second
 
-// watchdog pings systemd's watchdog while the loops of the node's groups make progress, and tells systemd the
-// node's state in a line when it changes. A disk that hangs is replica.Node.WatchDataDisk's business.
+// watchdog pings systemd's watchdog while the loops of the node's groups make progress. It also gives systemd
+// the node's status line whenever that changes. replica.Node.WatchDataDisk deals with a hanging disk.
 type watchdog struct {
 	systemd    *notify.Systemd
 	node       func() *replica.Node // nil: not a member yet
@@ -24,17 +24,18 @@ type watchdog struct {
 	ended chan struct{}
 
 	loops  map[string]replica.HangCounter
-	status string // as systemd knows it
+	status string // the last line sent to systemd
 }
 
-// startPulse begins to check. Before the agent is ready systemd ignores the pings, and shows the state.
+// startPulse starts a watchdog. Until the agent is ready, systemd ignores the pings, but shows the status
+// line.
 func startPulse(systemd *notify.Systemd, node func() *replica.Node, stuckAfter time.Duration) *watchdog {
 	p := &watchdog{systemd: systemd, node: node, stuckAfter: stuckAfter, quit: make(chan struct{}), ended: make(chan struct{})}
 	go p.run()
 	return p
 }
 
-// stop returns when nothing more is told to systemd.
+// stop returns once the watchdog has sent its last message to systemd.
 func (p *watchdog) stop() {
 	close(p.quit)
 	<-p.ended
@@ -70,7 +71,7 @@ func (p *watchdog) check() {
 	}
 }
 
-// hung returns the names of the loops that hang, the log's first.
+// hung returns the names of the loops that hang, beginning with the log's.
 func (p *watchdog) hung(vitals []replica.LoopProgress) (names []string) {
 	loops := make(map[string]replica.HangCounter, len(vitals))
 	for _, v := range vitals {
@@ -84,7 +85,7 @@ func (p *watchdog) hung(vitals []replica.LoopProgress) (names []string) {
 	return names
 }
 
-// statusLine is the node's state in one line, what is wrong first.
+// statusLine describes the node's state in one line, with its problems first.
 func statusLine(s replica.Summary, hung []string) string {
 	var parts []string
 	list := func(text string, names []string) {
@@ -111,7 +112,7 @@ func statusLine(s replica.Summary, hung []string) string {
 	return strings.Join(parts, "; ")
 }
 
-// startPulse begins to watch, once.
+// startPulse starts the watchdog, unless it is running.
 func (d *daemon) startPulse() {
 	if d.watchdog == nil {
 		d.watchdog = startPulse(d.systemd, d.currentNode, time.Duration(d.config.Log.StuckAfter))

@@ -20,9 +20,9 @@ const (
 	electionWait = 3 * time.Minute
 )
 
-// readyWhenServing reports READY once this node serves its volumes, so that mounts succeed and an upgrade can go on to the
-// next node. Logins and Proxmox's web interface wait for READY too, so it is reported earlier if the service is not in sight.
-// Proxmox's guests have a wait of their own (package power).
+// readyWhenServing reports READY once this node serves its volumes, so that mounts succeed and an upgrade can
+// continue with the next node. Logins and Proxmox's web interface wait for READY too, so it is reported
+// earlier if the node is unlikely to serve soon. Proxmox's guests have a wait of their own (package power).
 func (d *daemon) readyWhenServing(ctx context.Context, node *replica.Node) {
 	tick := time.NewTicker(readyLook)
 	defer tick.Stop()

@@ -15,7 +15,7 @@ import (
 )
 
 // A node that is reset leaves its guests' disks active. If it is back before HA has started the guests
-// elsewhere, it is not fenced either, and the disks would stay active on it for ever.
+// elsewhere, it is not fenced either, and the disks would stay active on it forever.
 
 // BootFile, in the state directory, has the ID of the boot during which the agent last ran.
 const BootFile = "boot"

@@ -12,8 +12,8 @@ import (
 
 // This file ends a run.
 
-// Close hands primaries over, finishes requests in flight and stops every part, in stopTimeout at
-// most; when the log hangs, it abandons them. It may be called twice.
+// Close hands primaries over, finishes the requests in flight and stops every part, within stopTimeout. If
+// the log hangs, it abandons them instead. It may be called twice.
 func (d *daemon) Close() error {
 	if d.hung {
 		d.abandon()
@@ -23,11 +23,11 @@ func (d *daemon) Close() error {
 	defer cancel()
 	d.setState(control.Stopping)
 	d.systemd.Stopping(control.Stopping)
-	// First the others lead, while this node's own clients are still served, through them. The
-	// control API, which can tell how far the stop is, outlives the gateway.
+	// Hand the primaries over first, while this node still serves its clients through the other nodes. The
+	// control API stops after the gateway, because it reports the progress of the stop.
 	d.warnOfBlockers(ctx)
 	d.handOver(ctx)
-	d.endBesides(ctx)
+	d.endBackground(ctx)
 	d.stopMonitor(ctx)
 	d.leaveDrills()
 	d.stopPage(ctx)
@@ -44,16 +44,15 @@ func (d *daemon) Close() error {
 	)
 }
 
-// abandon leaves everything to the other nodes, in twice abandonTimeout at most: they lead, clients
-// and nodes lose their connections, and the process is to end. Nothing that touches the disk is
-// waited for; the lock on the data directory stays until the process is gone, which the kernel may
-// hold until the disk answers.
+// abandon leaves all work to the other nodes, within twice abandonTimeout. They take over, clients and nodes
+// lose their connections, and the process should then end. It waits for nothing that uses the disk. The data
+// directory stays locked until the process is gone, which the kernel may delay until the disk answers.
 func (d *daemon) abandon() {
 	d.setState(control.Stopping)
 	d.systemd.Stopping("the log hangs: the other nodes continue")
 	waitAtMost(abandonTimeout, d.handOver)
 	over, cancel := context.WithCancel(context.Background())
-	cancel() // requests in flight can only wait
+	cancel() // the requests in flight cannot finish
 	waitAtMost(abandonTimeout, func(context.Context) { _ = d.stopGuests(over) }, func(context.Context) { d.currentNode().Abandon() })
 }
 
@@ -75,7 +74,7 @@ func (d *daemon) makeWay() {
 		func(context.Context) { d.leaveDrills() },
 		func(context.Context) { _ = errors.Join(d.closeListeners(), d.metrics.stop(), d.profiles.stop()) },
 		func(context.Context) {
-			d.stopBesides()
+			d.stopBackground()
 			d.background.Wait()
 		},
 		func(context.Context) { d.dropNode() })
@@ -116,12 +115,13 @@ func waitAtMost(limit time.Duration, steps ...func(context.Context)) {
 	<-ctx.Done()
 }
 
-// endBesides stops it. A cluster file system that hangs cannot be waited for.
-func (d *daemon) endBesides(ctx context.Context) {
-	if d.stopBesides == nil {
+// endBackground stops the background goroutines. It does not wait for one that hangs in the cluster file
+// system.
+func (d *daemon) endBackground(ctx context.Context) {
+	if d.stopBackground == nil {
 		return
 	}
-	d.stopBesides()
+	d.stopBackground()
 	ctx, cancel := context.WithTimeout(ctx, besidesTimeout)
 	defer cancel()
 	ended := make(chan struct{})

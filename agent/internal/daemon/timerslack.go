@@ -14,9 +14,9 @@ import (
 )
 
 // The timer slack is how late the kernel may end a thread's sleep (PR_SET_TIMERSLACK in prctl(2)). Go's
-// runtime has a thread, sysmon, that sleeps for 20 µs at a time while any other one works. With the
-// default slack of 50 µs, its wake-ups make 4 KiB writes take 10 to 60 % more processor time. Neither it
-// nor any of our timers has to be that precise.
+// runtime has a thread, sysmon, that sleeps for 20 µs at a time while any other one works. With the default
+// slack of 50 µs, its wake-ups make 4 KiB writes take 10 to 60 % more CPU time. Neither it nor any of our
+// timers has to be that precise.
 //
 // Setting another thread's slack needs CAP_SYS_NICE, with which the agent could also slow down corosync.
 // So trinas.service sets timerSlack for all threads instead, and this file has no effect there.

@@ -7,13 +7,14 @@ import (
 	"trinas/replica"
 )
 
-// serveControlOnly stops everything but the control API, which says why, and waits until ctx ends: another machine runs as this node. An agent that ended
-// would be started again, and turned away again.
+// serveControlOnly is for an agent whose identity another machine uses. It stops everything except the
+// control API, which reports that, and waits until ctx ends. If the agent exited, it would be restarted and
+// refused again.
 func (d *daemon) serveControlOnly(ctx context.Context, node *replica.Node) error {
 	why := node.Err()
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	d.endBesides(stopping)
+	d.endBackground(stopping)
 	d.stopMonitor(stopping)
 	d.leaveDrills()
 	d.stopPage(stopping)

@@ -17,10 +17,10 @@ import (
 
 const (
 	webStopTimeout = time.Second
-	webPlaces      = 16 // of the control API, for all browsers together
+	webPlaces      = 16 // concurrent requests to the control API, for all browsers together
 )
 
-// servePage serves the web page. That it cannot is a warning: nothing depends on it.
+// servePage serves the web page. A failure is only a warning, because nothing depends on the page.
 func (d *daemon) servePage(node *replica.Node) {
 	if d.config.Web.Listen == "" {
 		return
@@ -69,7 +69,7 @@ func (d *daemon) stopPage(ctx context.Context) {
 	}
 }
 
-// Web makes a token for the web page.
+// Web creates a token for the web page.
 func (d *daemon) Web() (control.WebLogin, error) {
 	server, node := d.pageServer(), d.currentNode()
 	switch {
@@ -90,8 +90,8 @@ func (d *daemon) Web() (control.WebLogin, error) {
 		Fingerprint: fingerprint(certificate.Certificate[0])}, nil
 }
 
-// webHost is where a browser finds an address that is listened on: when that is every address, the
-// one that the other nodes use.
+// webHost returns the address at which a browser reaches a listener. For a wildcard address, that is the one
+// which the other nodes use.
 func webHost(listen, peer string) string {
 	at, err := netip.ParseAddrPort(listen)
 	if err != nil || !at.Addr().IsUnspecified() {

@@ -9,17 +9,18 @@ import (
 	"trinas/agent/internal/connlimit"
 )
 
-// webServer is an HTTP server beside the agent's work: it may fail without the agent, and is closed at
-// once at the end.
+// webServer is an HTTP server that the agent does not depend on. It may fail on its own, and is closed
+// without waiting for its requests.
 type webServer struct {
 	http  *http.Server
 	ended chan struct{}
 }
 
-// maxWebConns is how many connections a webServer has at once.
+// maxWebConns limits the concurrent connections of a webServer.
 const maxWebConns = 32
 
-// serveWeb answers on l, which it closes, to whoever asks by one of this node's names. failed is told why it ended by itself.
+// serveWeb serves the requests for one of this node's names on l, and closes l at the end. If it ends
+// unexpectedly, it calls failed with the cause.
 func serveWeb(l net.Listener, names hostNames, handler http.Handler, failed func(error)) *webServer {
 	s := &webServer{http: &http.Server{Handler: names.only(handler), ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 30 * time.Second,
 		MaxHeaderBytes: 16 << 10}, ended: make(chan struct{})}

@@ -15,7 +15,7 @@ func LookForPool(parent disk.FS, dir string, limit time.Duration) error {
 	if !fs.ValidPath(dir) || dir == "." {
 		return fmt.Errorf("%q is not the name of a pool's directory", dir)
 	}
-	found := make(chan error, 1) // a look that hangs in the kernel is left behind
+	found := make(chan error, 1) // a check that hangs in the kernel is left behind
 	go func() {
 		_, err := parent.List(dir)
 		found <- err

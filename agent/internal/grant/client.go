@@ -18,8 +18,8 @@ type Client string
 // An upgrade restarts the helper together with the agent, so a request can get lost.
 const attempts, attemptPause = 5, 20 * time.Millisecond
 
-// Directory makes a directory usable for this process. One that is missing is made if create is set,
-// and is no error otherwise.
+// Directory makes a directory usable for this process. A missing one is created if create is set, and is no
+// error otherwise.
 func (c Client) Directory(path string, create bool) error {
 	_, err := c.ask(request{Do: "directory", Path: filepath.Clean(path), Create: create})
 	return err

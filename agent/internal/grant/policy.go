@@ -38,8 +38,8 @@ func systemDirs() []string {
 	return []string{"bin", "boot", "dev", "efi", "etc", "home", "lib", "lib32", "lib64", "libx32", "opt", "proc", "root", "run", "sbin", "sys", "tmp", "usr", "var"}
 }
 
-// open returns a directory that the user may get. Its name has no symbolic links. With create, a missing
-// one is made in an existing parent.
+// open returns a directory that the user may get. Its name has no symbolic links. With create, a missing one
+// is created in an existing parent.
 func (p Policy) open(path string, create bool) (*os.File, error) {
 	if err := checkPlain(path); err != nil {
 		return nil, err

@@ -44,7 +44,7 @@ func (m *machineProblems) find(r *load.Report) (problems []replica.Problem) {
 	// The data directory is the pool without a name.
 	for _, p := range append([]load.Pool{{Path: m.dataDir, Capacity: r.Capacity}}, r.Pools...) {
 		if p.Unavailable {
-			continue // the node reports that, and a look at it may hang
+			continue // the node reports that, and an access to it may hang
 		}
 		object := replica.ProblemObject{Nodes: m.node, Pool: p.Name}
 		if dataset := m.unsynced(p.Path, last[p.Path]); dataset != "" {

@@ -154,7 +154,7 @@ func (k *Monitor) measure() {
 	k.Node.SetHostReport(m)
 }
 
-// namedPools converts the node's own measurements, because a look at a pool's path may hang.
+// namedPools converts the node's own measurements, because an access to a pool's path may hang.
 func namedPools(all []replica.PoolStatus) (named []load.Pool) {
 	for _, p := range all {
 		if p.Name != replica.DefaultPool {

@@ -22,7 +22,7 @@ type Network interface {
 	Use(node uint64, addr string)
 }
 
-// Config is what a Monitor is made with.
+// Config configures a Monitor.
 type Config struct {
 	Net      Network
 	Clock    func() time.Duration

@@ -52,7 +52,7 @@ func call[T any](g *guard, do func() (T, error), discard func(T)) (none T, _ err
 		value T
 		err   error
 	}
-	g.inFlight.Add(1) // before the check: whoever sees a failure and no call must not be overtaken
+	g.inFlight.Add(1) // before the check, so that no call begins after a failure was seen with none in flight
 	if err := g.failure(); err != nil {
 		g.inFlight.Add(-1)
 		return none, err

@@ -82,8 +82,8 @@ func (s *Set) watchUntilFailure(ctx context.Context, p *Pool, g *guard) {
 // first step in replacing it. Each of these checks may hang too.
 const unmountCheckEvery = 5 * diskhealth.CheckEvery
 
-// check is diskhealth.Disk.Check. Unless it must, it writes only to a disk that has had an error or a slow call,
-// or is busy for longer than a look at its free space takes. So an idle one may spin down.
+// check is diskhealth.Disk.Check. Unless it must, it writes only to a disk that has had an error or a slow
+// call, or is busy for longer than a query of its free space takes. So an idle one may spin down.
 func (g *guard) check(mustProbe bool) (probed bool, err error) {
 	busy := !mustProbe && g.inFlight.Load() > 0
 	if busy {

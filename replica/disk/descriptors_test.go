@@ -10,7 +10,7 @@ import (
 )
 
 // Goal: who needs a descriptor where there is none has some closed and waits; all other errors are its own; it ends with stop.
-func TestPatient(t *testing.T) {
+func TestRetryOnEMFILE(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := NewMem(1)
 		mem.SetHandles(3)

@@ -15,16 +15,18 @@ import (
 	"time"
 )
 
-// Serve is a Door: it does to the cluster file system what other processes ask for at the socket, as far as trinas needs it, and hangs
-// in their stead. It returns when the socket is closed.
+// Serve runs the proxy: it performs the operations on the cluster file system that the agent requests at the
+// socket. If that file system hangs, the proxy hangs instead of the agent. Serve returns when the socket is
+// closed.
 //
-// One connection is one request, in JSON:
+// Each connection carries one request, in JSON:
 //
-//	door:  {}                                            now it is your turn
+//	proxy: {}                                            ready for the request
 //	agent: {"do":"read","name":"storage.cfg"}
-//	door:  {"data":"..."}  or  {"error":"..."}
+//	proxy: {"data":"..."}  or  {"error":"..."}
 //
-// Who has given up before its turn has asked for nothing: what it wanted is not done late.
+// The agent sends its request only when the proxy is ready. So a request that has timed out in the queue is
+// never performed late.
 func (d Dir) Serve(socket net.Listener) error {
 	return d.ServeWith(socket, func() Permissions { return Permissions{Maintenance: true} })
 }
@@ -37,7 +39,7 @@ type Permissions struct {
 
 // ServeWith is Serve with other permissions. It asks for them at each request.
 func (d Dir) ServeWith(socket net.Listener, permissions func() Permissions) error {
-	turns := make(chan struct{}, doorTurns)
+	turns := make(chan struct{}, maxInFlight)
 	for {
 		turns <- struct{}{}
 		conn, err := socket.Accept()
@@ -53,13 +55,14 @@ func (d Dir) ServeWith(socket net.Listener, permissions func() Permissions) erro
 }
 
 const (
-	// doorTurns is how many requests are in flight at once, and so how many threads can hang.
-	doorTurns = 8
-	// doorTimeout is how long the agent waits for its turn, and for an answer; for a command as long as its context says.
-	doorTimeout = 5 * time.Second
+	// maxInFlight limits the concurrent requests, and so the threads that can hang.
+	maxInFlight = 8
+	// proxyTimeout is how long the agent waits for the proxy to be ready, and then for its reply. A command
+	// has commandTimeout for its reply.
+	proxyTimeout = 5 * time.Second
 	// maxRequestBytes has space for the largest file, in base64.
 	maxRequestBytes = 2 * maxFileBytes
-	// The agent may store this much.
+	// These limit the files that the agent may store.
 	maxOwnFiles, maxOwnFileBytes = 256, 16 << 10
 )
 
@@ -79,9 +82,10 @@ type reply struct {
 	Missing bool     `json:"missing,omitempty"` // fs.ErrNotExist
 }
 
-// answer serves a connection. One that breaks has nobody to be told.
+// answer serves a connection. It ignores the connection's errors, because they cannot be reported to the
+// agent.
 func (d Dir) answer(conn net.Conn, permissions func() Permissions) {
-	_ = conn.SetDeadline(time.Now().Add(doorTimeout))
+	_ = conn.SetDeadline(time.Now().Add(proxyTimeout))
 	out := json.NewEncoder(conn)
 	if out.Encode(reply{}) != nil {
 		return
@@ -94,11 +98,12 @@ func (d Dir) answer(conn net.Conn, permissions func() Permissions) {
 	if err != nil {
 		a = reply{Error: err.Error(), Missing: errors.Is(err, fs.ErrNotExist)}
 	}
-	_ = conn.SetDeadline(time.Now().Add(doorTimeout))
+	_ = conn.SetDeadline(time.Now().Add(proxyTimeout))
 	_ = out.Encode(a)
 }
 
-// allowed reports whether it is one of the things that the agent needs: Proxmox's own secrets are in the same file system.
+// allowed reports whether the agent needs this operation. All others are refused, because the file system
+// also holds Proxmox's secrets.
 func (r *request) allowed(permissions func() Permissions) bool {
 	matches := func(patterns ...string) bool {
 		return fs.ValidPath(r.Name) && slices.ContainsFunc(patterns, func(p string) bool {
@@ -161,10 +166,10 @@ func (d Dir) carryOut(r request, permissions func() Permissions) (a reply, err e
 // commandTimeout bounds a command of Proxmox.
 const commandTimeout = time.Minute
 
-// proxy is the cluster file system behind a Door.
+// proxy is the client of Serve.
 type proxy struct {
 	socket, at string
-	timeout    time.Duration // doorTimeout
+	timeout    time.Duration // proxyTimeout
 }
 
 func (d proxy) read(name string) ([]byte, error) {
@@ -197,7 +202,8 @@ func (d proxy) kill(_ string, vmid int) (int, error) {
 	return a.PID, err
 }
 
-// ask waits for its turn, and then for the answer for as long as is said or until ctx ends.
+// ask waits until the proxy is ready, and sends the request. It then waits for the reply until wait has
+// passed or ctx ends.
 func (d proxy) ask(ctx context.Context, r request, wait time.Duration) (a reply, err error) {
 	conn, err := (&net.Dialer{Timeout: d.timeout}).DialContext(ctx, "unix", d.socket)
 	if err != nil {
@@ -222,15 +228,15 @@ func (d proxy) ask(ctx context.Context, r request, wait time.Duration) (a reply,
 	case err != nil:
 		return reply{}, fmt.Errorf("proxy for %s: %w: systemctl status trinas-pve", d.at, err)
 	case a.Error != "":
-		return reply{}, &doorError{a}
+		return reply{}, &proxyError{a}
 	}
 	return a, nil
 }
 
-// doorError is what went wrong behind the door.
-type doorError struct{ reply }
+// proxyError is an error that the proxy has reported.
+type proxyError struct{ reply }
 
-func (e *doorError) Error() string { return e.reply.Error }
+func (e *proxyError) Error() string { return e.reply.Error }
 
-// Is reports whether it is fs.ErrNotExist.
-func (e *doorError) Is(target error) bool { return e.Missing && target == fs.ErrNotExist }
+// Is lets errors.Is recognize fs.ErrNotExist.
+func (e *proxyError) Is(target error) bool { return e.Missing && target == fs.ErrNotExist }

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func TestDoor_Permissions(t *testing.T) {
+func TestProxy_Permissions(t *testing.T) {
 	maintenance := request{Do: "run", Name: "ha-manager", Args: []string{"crm-command", "node-maintenance", "enable", "n1"}}
 	kill := request{Do: "kill", VMID: 100}
 	for _, p := range []Permissions{{}, {Maintenance: true}, {KillGuests: true}} {
@@ -23,7 +23,7 @@ func TestDoor_Permissions(t *testing.T) {
 	}
 }
 
-func TestDoor_BoundsFiles(t *testing.T) {
+func TestProxy_BoundsFiles(t *testing.T) {
 	files := open(t, folder(t, "n1")).files()
 	if files.write(ours+"/n1.json", make([]byte, maxOwnFileBytes+1)) == nil {
 		t.Error("a large file is stored")

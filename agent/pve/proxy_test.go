@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// open has a Door to d, and returns d behind it.
+// open starts a proxy for d, and returns d as seen through it.
 func open(t *testing.T, d Dir) Dir {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "door")
@@ -35,8 +35,8 @@ func open(t *testing.T, d Dir) Dir {
 	return d.ViaProxy(socket)
 }
 
-// Goal: through a door everything is as in place: what is read, written, noted and missing.
-func TestDoor(t *testing.T) {
+// Goal: reads, writes and missing files give the same results through the proxy as directly.
+func TestProxy(t *testing.T) {
 	d := folder(t, "pve1", "pve2")
 	behind := open(t, d)
 	if err := os.MkdirAll(filepath.Join(string(d), "nodes/pve2/lxc"), 0o755); err != nil {
@@ -57,7 +57,7 @@ func TestDoor(t *testing.T) {
 		t.Errorf("%s is present: %v", behind, behind.Present())
 	}
 	if d.ViaProxy(string(d) + "/none").Present() {
-		t.Error("present without a door: where Proxmox is not, systemd opens none")
+		t.Error("present without a proxy: where Proxmox is not, systemd opens none")
 	}
 	if err := behind.Invite(Invitation{Cluster: "00ff", Node: "pve2", Token: "x"}); err != nil {
 		t.Error(err)
@@ -82,7 +82,7 @@ func TestDoor(t *testing.T) {
 		return fmt.Sprintf("%+v", all)
 	}
 	if in, through := seen(d), seen(behind); in != through {
-		t.Errorf("in place %s\nthrough the door %s", in, through)
+		t.Errorf("in place %s\nthrough the proxy %s", in, through)
 	}
 	if err := behind.Withdraw("pve2"); err != nil {
 		t.Error(err)
@@ -92,8 +92,8 @@ func TestDoor(t *testing.T) {
 	}
 }
 
-// Goal: a door is narrow. Proxmox's own secrets are in the same file system, and root runs the commands.
-func TestDoor_Refuses(t *testing.T) {
+// Goal: the proxy allows only what the agent needs. Proxmox's own secrets are in the same file system, and root runs the commands.
+func TestProxy_Refuses(t *testing.T) {
 	d := folder(t, "pve1")
 	secret := filepath.Join(string(d), "priv", "authkey.key")
 	if err := os.WriteFile(secret, []byte("secret"), 0o600); err != nil {
@@ -128,7 +128,7 @@ func hasty(behind Dir) proxy {
 
 // Goal: while the cluster file system hangs the agent gets an error in its time. Method: a pipe that nobody writes to hangs whoever
 // opens it.
-func TestDoor_Hangs(t *testing.T) {
+func TestProxy_Hangs(t *testing.T) {
 	d := folder(t, "pve1")
 	pipe := filepath.Join(string(d), "storage.cfg")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
@@ -141,18 +141,18 @@ func TestDoor_Hangs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer w.Close() // the end of the file, for the door's thread
+	defer w.Close() // the end of the file, for the proxy's thread
 	if err := os.Remove(pipe); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// Goal: what an agent has given up before its turn is not done when the door is free again.
-func TestDoor_Late(t *testing.T) {
+// Goal: a request that has timed out in the queue is not performed when the proxy is free again.
+func TestProxy_Late(t *testing.T) {
 	behind := open(t, folder(t, "pve1"))
 	impatient := hasty(behind)
 	var others []net.Conn
-	for range doorTurns {
+	for range maxInFlight {
 		conn, err := net.Dial("unix", impatient.socket)
 		if err != nil {
 			t.Fatal(err)

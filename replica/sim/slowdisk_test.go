@@ -69,16 +69,22 @@ func (c *poolCase) reader(node uint64) (longest func() time.Duration, stop func(
 // spoilImage makes a sector of the largest object on a disk unreadable, and slow to fail.
 func spoilImage(t *testing.T, d *disk.Mem, tr *trouble, offset int64, recovery time.Duration) {
 	t.Helper()
+	spoilLargest(t, d, "/objects/", offset)
+	tr.reportErrorsAfter(d, recovery)
+}
+
+// spoilLargest makes a sector of the largest file in a volume's directory dir unreadable.
+func spoilLargest(t *testing.T, d *disk.Mem, dir string, offset int64) {
+	t.Helper()
 	largest, size := "", int64(0)
 	for _, name := range filesBelow(d.FS(), ".") {
-		if info, err := d.FS().Stat(name); err == nil && strings.Contains(name, "/objects/") && info.SizeBytes > size {
+		if info, err := d.FS().Stat(name); err == nil && strings.Contains(name, dir) && info.SizeBytes > size {
 			largest, size = name, info.SizeBytes
 		}
 	}
 	if err := d.MakeUnreadable(largest, offset); err != nil {
 		t.Fatal(err)
 	}
-	tr.reportErrorsAfter(d, recovery)
 }
 
 // mustKeepPools fails the test if a replica leaves service before the returned function is called.
@@ -120,6 +126,32 @@ func TestSlowError_IsOneBadBlock(t *testing.T) {
 				}
 				c.awaitProblems("disk-errors")
 				c.readImage(1)
+				c.equalDigests(c.bulk)
+			})
+		})
+	}
+}
+
+// Goal: verifications rewrite a sector of a checksum file that takes long to fail, and then cover that replica again.
+// The first one may leave the replica out, because its disk stalls.
+func TestSlowError_InChecksums(t *testing.T) {
+	t.Parallel()
+	for _, recovery := range []time.Duration{nasRecovery, desktopRecovery} {
+		t.Run(recovery.String(), func(t *testing.T) {
+			withHardDisks(t, 3, func(t *testing.T, c *poolCase) {
+				defer c.mustKeepPools(1, 2, 3)()
+				d := c.hdd(3)
+				spoilLargest(t, d.Mem, "/sums/0", 0)
+				d.trouble.reportErrorsAfter(d.Mem, recovery)
+				var st replica.VerifyStatus
+				for range 3 {
+					c.must(c.Node(1).Verify(t.Context(), "bulk", replica.VerifyRequest{Repair: true}))
+					st = c.verified(c.bulk, st)
+					time.Sleep(2 * recovery) // node 3 may still wait for the sector
+				}
+				if len(st.Unverified) > 0 || len(st.Findings) > 0 || len(d.Unreadable()) > 0 {
+					t.Errorf("the last verification is %+v, and the bad sectors are %v", st, d.Unreadable())
+				}
 				c.equalDigests(c.bulk)
 			})
 		})

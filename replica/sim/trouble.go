@@ -138,8 +138,7 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 	if op == "sync" && n > 0 && !isLog {
 		t.indirectWrites.land()
 	}
-	// Checksums are written under a mutex, and virtual time stops while a goroutine waits for one.
-	if write > 0 && op == "write" && !isLog && !strings.Contains(name, "/sums/") {
+	if write > 0 && op == "write" && !isLog {
 		time.Sleep(write)
 	}
 	if op == "write" && n >= 256<<10 && strings.Contains(name, datadir.RebuildsDir+"/") {

@@ -67,7 +67,7 @@ func explainFailure(name string, err error) string {
 	if errors.Is(err, transport.ErrNotConnected) || errors.Is(err, transport.ErrBroken) {
 		return fmt.Sprintf("node %s is unreachable", name)
 	}
-	if errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) { // see cancelIfSilent
 		return fmt.Sprintf("node %s does not answer", name)
 	}
 	if refusal, ok := errors.AsType[*transport.RemoteError](err); ok {

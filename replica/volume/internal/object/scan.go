@@ -164,6 +164,9 @@ func (sc *Scanner) readWindow(f *File, num uint32) {
 
 // readStoredSums reads from the checksum file by its name, and reports whether that file is in order.
 func (f *File) readStoredSums(p []byte, off int64) (intact bool) {
+	if f.scanFailed.Load() {
+		return false
+	}
 	f.io.RLock() // waits for the pages that are being saved
 	open, leastBytes := f.file.Load(), f.sumsBytes
 	f.io.RUnlock()
@@ -173,6 +176,7 @@ func (f *File) readStoredSums(p []byte, off int64) (intact bool) {
 	}
 	defer file.Close()
 	if _, err := file.ReadStored(p, off); err != nil && !errors.Is(err, io.EOF) {
+		f.scanFailed.Store(disk.IsUnreadable(err))
 		return false
 	}
 	info, err := file.Stat()

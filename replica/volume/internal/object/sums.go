@@ -87,8 +87,11 @@ type File struct {
 	leastBytes int64
 
 	file atomic.Pointer[overflow.File] // of the checksums, once own; changed with io held
+	// scanFailed is set from a scan's read of a bad sector in that file until readBack, which repairs it.
+	// Scans do not read the file meanwhile, because each attempt may stall the disk for seconds.
+	scanFailed atomic.Bool
 
-	io          sync.RWMutex     // held while the checksums' file is changed, shared while it is read; guards below
+	io          ioLock           // held while the checksums' file is changed, shared while it is read; guards below
 	sumsBytes   int64            // the least length of that file (sumsfile.go)
 	sumsChanged bool             // it has changed since it has grown
 	replaced    []*overflow.File // earlier ones, which stay open until Close
@@ -102,7 +105,7 @@ type File struct {
 
 // open pairs an object's file with its checksums.
 func (s *sums) open(id ID, object *overflow.File) (*File, error) {
-	f := &File{File: object, of: s, id: id, punches: pendingPunches{gate: make(chan struct{}, 1)}}
+	f := &File{File: object, of: s, id: id, io: newIOLock(), punches: pendingPunches{gate: make(chan struct{}, 1)}}
 	if !s.any.Load() || s.isSmall(id) {
 		return f, nil
 	}

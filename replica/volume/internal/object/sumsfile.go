@@ -123,6 +123,7 @@ func (f *File) readBack(num uint32) (rewritten bool, err error) {
 	if !f.own.Load() {
 		return false, nil
 	}
+	defer f.scanFailed.Store(false)
 	f.io.Lock()
 	if !f.file.Load().HasOverflow() {
 		if rewritten, err = f.restoreName(); err == nil {

@@ -29,7 +29,8 @@ const (
 // (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
 // are recovered by force (mixedfaults_test.go), their files are damaged (mixeddamage_test.go), and their disks die
 // or stall, and are taken back (mixeddiskless_test.go). In some runs the volume is in a named pool or moves between pools (mixedpools_test.go), and those fail
-// (mixedpoolfaults_test.go). A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
+// (mixedpoolfaults_test.go) or change their disks (mixedpooldir_test.go).
+// A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
 //

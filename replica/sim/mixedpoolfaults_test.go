@@ -23,7 +23,7 @@ func (m *mixed) poolFaults() []action {
 		interrupted = 10
 	}
 	return []action{{"pool-fails", fails, m.poolFails}, {"slow-pool", fails / 2, m.slowPool}, {"pool-copy", fails / 3, m.mountPoolCopy},
-		{"interrupted-switch", interrupted, m.interruptedSwitch}}
+		{"pool-changes-disk", fails / 2, m.changePoolDisk}, {"interrupted-switch", interrupted, m.interruptedSwitch}}
 }
 
 // poolFails fails a pool of a healthy cluster, and expects all guests to continue. The node may then meet

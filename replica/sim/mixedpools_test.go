@@ -26,6 +26,7 @@ type mixedPools struct {
 	moving bool   // the volume moves between the pools
 
 	wanted     atomic.Pointer[string]     // see last
+	staying    atomic.Bool                // a fault waits for the moves to end, so the volume keeps its pool
 	hadTrouble atomic.Bool                // a disk was full or a pool has failed, so a move may have failed
 	down       [maxMixedNodes]atomic.Bool // a pool of that node has a fault
 }
@@ -119,7 +120,7 @@ func (m *mixed) moveBetweenPools(ctx context.Context) {
 func (m *mixed) move(s *step) {
 	id := s.node("through", m.dataNodes)
 	n := m.c.Node(id)
-	if n == nil || !m.pools.moving {
+	if n == nil || !m.pools.moving || m.pools.staying.Load() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)

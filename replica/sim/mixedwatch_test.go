@@ -67,6 +67,8 @@ const (
 	progressWithoutPool     situation = "progress was checked while a pool stayed unavailable"
 	poolImpaired            situation = "guests continued beside a pool that was slow or spun up"
 	poolCovered             situation = "a copy was mounted over a pool"
+	poolChangedDisk         situation = "a pool moved to another disk of its node"
+	diskChangeInterrupted   situation = "a fault hit a pool's move to another disk"
 	slowBadSector           situation = "a pool took seconds to report a bad sector"
 	diskTakenBack           situation = "a node gave its data disk up and took it back"
 	dataDirCovered          situation = "a copy was mounted over a data directory"
@@ -88,6 +90,7 @@ func situations() []situation {
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
 		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated,
+		poolChangedDisk, diskChangeInterrupted,
 	}
 }
 

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"context"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -9,7 +10,7 @@ import (
 	"trinas/replica"
 )
 
-// Goal: an admin who has lost two of three nodes goes on with the third one, gets back to three copies, and is not served what the lost ones
+// Goal: an admin who has lost two of three nodes continues with the third one, gets back to three copies, and is not served what the lost ones
 // had when they come back. Method: real agents and the command line, as typed.
 func TestSurvive(t *testing.T) {
 	t.Parallel()
@@ -29,6 +30,11 @@ func TestSurvive(t *testing.T) {
 	u.must(n1.Await(ctx, "the loss to show", func(ctx context.Context) (bool, error) {
 		v, err := n1.Volume(ctx, "v")
 		return err == nil && v.Primary == "", err
+	}))
+	// The cluster's own group notices the loss on its own timer, which may be later than the volume's.
+	u.must(n1.Await(ctx, "the loss of the majority to show", func(ctx context.Context) (bool, error) {
+		st, err := n1.Status(ctx)
+		return err == nil && slices.ContainsFunc(st.Health.Problems, func(p replica.Problem) bool { return p.Check == "no-majority" }), err
 	}))
 	u.says(n1, 2, "trinas node survive --without "+without, "status")
 	u.says(n1, 1, "nothing was changed", "node", "survive", "--without", without)
@@ -71,7 +77,7 @@ func TestSurvive(t *testing.T) {
 	}
 }
 
-// Goal: where the two others were not lost, and only a cable was out, both sides go on with what they have, and say that there are two clusters.
+// Goal: where the two others were not lost, and only a cable was out, both sides continue with what they have, and say that there are two clusters.
 // Method: real agents; the cable comes back, and then a node of the majority is killed and started again.
 func TestSurvive_OnlyACable(t *testing.T) {
 	t.Parallel()

@@ -135,6 +135,13 @@ func (u *play) logs(n *Node) string {
 	return string(b)
 }
 
+// hadSlowLog reports whether a node has found its log slow. It then hands over its primaries. That
+// can happen in any test, because all of them share one disk.
+func (u *play) hadSlowLog() bool {
+	u.t.Helper()
+	return slices.ContainsFunc(u.lab.Nodes, func(n *Node) bool { return strings.Contains(u.logs(n), " event=log-slow ") })
+}
+
 // Goal: a cluster of the first release that was made while all clocks were 30 days ahead starts after their correction, and one whose certificates have
 // ended starts and renews them. Method: real agents. The first release's, which refuse, show that the dates are what they seem.
 func TestKeys_WrongDates(t *testing.T) {
@@ -169,8 +176,9 @@ func TestKeys_WrongDates(t *testing.T) {
 	u.awaitKeys(l.Nodes[1], 3)
 }
 
-// Goal: the cluster's keys are renewed while it is used and one node is off, which comes back by itself; who has a node that was removed, with its copy of the
-// former keys, is let in neither as that node nor as another one; a node of the first release puts it off, and is named. Method: real agents.
+// Goal: the cluster's keys are renewed while it is in use and one node is off, which then returns by itself. A removed node, with its copy of the
+// former keys, is admitted neither as itself nor as another node. A node of the first release prevents the renewal, and a removal that needs its
+// vote, and is named. Method: real agents.
 func TestKeys_Stolen(t *testing.T) {
 	t.Parallel()
 	old, now := programAt(t, firstRelease), currentProgram(t)
@@ -206,6 +214,14 @@ func TestKeys_Stolen(t *testing.T) {
 		return err == nil && st.Nodes[3].Connected, err
 	}))
 	u.stopNodes(l.Nodes[2])
+	// If n4 became the cluster's primary, it would disconnect itself while the others still need its vote.
+	for _, verb := range []string{"remove", "replace"} {
+		u.says(l.Nodes[0], 1, "start n3, or upgrade n4", "node", verb, "n4")
+	}
+	u.stopNodes(thief)
+	thief.binary = now
+	u.startAll(thief)
+
 	writing, stop := context.WithCancel(ctx)
 	w, ended := NewWriter(l.Nodes[0].File("v", "written", true), 64, 4096), make(chan error, 1)
 	go func() { ended <- w.Run(writing) }()
@@ -222,13 +238,12 @@ func TestKeys_Stolen(t *testing.T) {
 	after, err := l.Nodes[0].Volume(ctx, "v")
 	u.must(err)
 	t.Logf("the longest of %d writes took %s", w.Acknowledged(), w.Longest())
-	if after.Term != before.Term {
+	if after.Term != before.Term && !u.hadSlowLog() {
 		t.Errorf("the volume had another primary meanwhile: term %d after %d", after.Term, before.Term)
 	}
 
 	u.stopNodes(thief)
 	pose(t, thief)
-	thief.binary = now
 	former := len(u.logs(thief))
 	u.must(thief.Launch(ctx))
 	u.must(thief.Await(ctx, "the impostor's refusal", func(context.Context) (bool, error) {
@@ -255,6 +270,9 @@ func (u *play) awaitWrites(w *Writer, more uint64) {
 // pose has a stopped node's agent say that it is n2, by the copy of the authority's key that it has.
 func pose(t *testing.T, thief *Node) {
 	t.Helper()
+	if err := os.RemoveAll(filepath.Join(thief.DataDir(), "removed.json")); err != nil {
+		t.Fatal(err)
+	}
 	var ca, caKey string
 	edit(t, filepath.Join(thief.DataDir(), "cluster/state"), func(s map[string]any) {
 		state := s["state"].(map[string]any)

@@ -39,5 +39,8 @@ func (rg *Registry) ReplaceToken(ctx context.Context, name string) (string, erro
 	if m.ID == rg.Self {
 		return "", fmt.Errorf("node %q is this one: ask another node to replace it", name)
 	}
+	if err := rg.Peers.RequireSafeRemoval(ctx, m); err != nil {
+		return "", err
+	}
 	return rg.makeToken(ctx, "", m.ID)
 }

@@ -4,8 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
+	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/quorum"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
@@ -19,7 +22,7 @@ type Feature int
 const (
 	Redirects      Feature = iota // cluster.RedirectVolume
 	AddressLog                    // cluster.AddressNode
-	KeyRenewal                    // changing over to a new certificate authority
+	KeyRenewal                    // changing over to a new certificate authority; see also RequireSafeRemoval
 	Snapshots                     // operations of volume.LayersOp
 	Disks                         // operations of volume.DisksOp
 	ExactOps                      // operations of volume.ExactOp
@@ -175,6 +178,44 @@ func (t *Table) ConnectedWithout(f Feature, reports map[uint64]status.Report) (i
 		}
 	}
 	return ids
+}
+
+// RequireSafeRemoval fails if removing a member could leave the cluster's group without a majority.
+// A leader of the first release disconnects the member before it takes its vote away, so the others
+// must be a majority without it. The release that corrected this also introduced KeyRenewal.
+func (t *Table) RequireSafeRemoval(ctx context.Context, leaving *cluster.Member) error {
+	s := t.Cluster.State()
+	var voters, staying, down []uint64
+	for _, m := range s.Joined() {
+		if m.Lost != 0 {
+			continue
+		}
+		voters = append(voters, m.ID)
+		switch {
+		case m.ID == leaving.ID:
+		case t.ConnectedWith(m.ID):
+			staying = append(staying, m.ID)
+		default:
+			down = append(down, m.ID)
+		}
+	}
+	if quorum.Of(voters).HasMajority(staying) {
+		return nil
+	}
+	reports := t.GatherPatiently(ctx)
+	older := slices.DeleteFunc(voters, func(id uint64) bool {
+		r, answers := reports[id]
+		return !answers || KeyRenewal.ShownBy(id, r)
+	})
+	if len(older) == 0 {
+		return nil
+	}
+	next := "upgrade " + strings.Join(t.Cluster.NodeNames(older), ", ")
+	if len(down) > 0 {
+		next = "start " + strings.Join(t.Cluster.NodeNames(down), ", ") + ", or " + next
+	}
+	return fmt.Errorf("node %q cannot leave yet: the cluster needs its vote for that, and a node with an older version could disconnect it too early: %s",
+		leaving.Name, next)
 }
 
 // MissingOn is the error for a node that lacks the feature.

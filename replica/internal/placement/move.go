@@ -90,6 +90,9 @@ func (p *Planner) RemoveNode(ctx context.Context, name string) error {
 	if !slices.ContainsFunc(s.Nodes, func(o cluster.Member) bool { return o.ID != m.ID && !o.Witness }) {
 		return fmt.Errorf("node %q is the only one of the cluster with data: stop the agent and delete its data directory instead (trinas wipe)", name)
 	}
+	if err := p.Peers.RequireSafeRemoval(ctx, m); err != nil {
+		return err
+	}
 	p.Peers.Gather(ctx) // to learn the nodes' pools
 	var stuck []string
 	orPool := ""

@@ -270,7 +270,7 @@ bench-model: ## the write path on models of ports and SSDs, and background work 
 	MODEL_SCALE=16 GOMEMLIMIT=5GiB $(GO_TEST) -v ./replica/sim -run TestHardware_ >build/model.log; \
 	status=$$?; grep -oE 'model: .*|.*(FAIL|expected).*' build/model.log; exit $$status
 
-# The agents run from a temporary folder, because a profile names its program.
+# The agents run from a temporary directory, because a profile names its program.
 pgo: build/bench ## record packaging/trinas.pgo, the profile by which the package is optimised (as root)
 	packaging/deps.sh $(BENCH_PACKAGES)
 	dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && CGO_ENABLED=0 $(GO) build -trimpath -o $$dir/trinas ./agent && \
@@ -300,7 +300,7 @@ release-test: ## make release in a fresh clone; apt then fetches both packages o
 	packaging/deps.sh git $(DEB_PACKAGES) $(APT_PACKAGES)
 	RELEASE_TEST=1 $(GO) test -count 1 -timeout 30m ./test/install -run TestRelease
 
-reproduce: deb ## the same again in another folder: the same bytes
+reproduce: deb ## build again in another directory, and compare the bytes
 	packaging/reproduce.sh $(ARCH)
 
 apt-repo: deb ## a signed apt repository of that package in build/apt, with a key made for the test

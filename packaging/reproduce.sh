@@ -1,6 +1,7 @@
 #!/bin/sh
-# reproduce.sh ARCH: builds the package that is in build/deb again, in another folder, and compares the bytes. What the folder would
-# change is compiled anew: Go's build cache has it under the folder's name then.
+# reproduce.sh ARCH: builds the package in build/deb again in another directory, and compares the bytes.
+# Code that depends on the directory is compiled again, because the path is then part of its key in Go's
+# build cache.
 set -eu
 cd "$(dirname "$0")/.."
 version=$(packaging/version.sh)

@@ -2,11 +2,11 @@ package Trinas::Agent;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# Asks the agent of this node: HTTP with JSON over its Unix socket, one request a connection. Every
-# request has a time limit that holds whatever the agent does: nothing here blocks but select. No
-# alarm is used, since callers in Proxmox have their own.
+# The client of this node's agent: HTTP with JSON over its Unix socket, with one request per connection.
+# Every request has a timeout that holds whatever the agent does, because only select blocks. It does not
+# use alarm, since callers in Proxmox set their own.
 #
-# What comes back is tainted as far as Perl is concerned; whoever uses a value untaints it.
+# Answers are tainted. The caller untaints the values that it uses.
 
 use strict;
 use warnings;
@@ -23,20 +23,20 @@ our @EXPORT_OK = qw(is_true number);
 # The agent's control.socket.
 our $SOCKET = '/run/trinas/control.sock';
 
-# The level of the agent's API that this program needs (agent/control, Level). What came later is asked for with its own.
+# The minimum level of the agent's API (agent/control, Level). Requests that need a higher one name it.
 our $LEVEL = 4;
 
 my $MOST_BYTES = 16 << 20; # of an answer
 my $MOST_TEXT = 1000; # characters of an error
-my $RETRY_SECONDS = 0.02; # while the agent's queue of connections is full
+my $RETRY_SECONDS = 0.02; # while the agent's connection queue is full
 
-# ask sends a request about a storage's volume and returns a hash reference. answer: what the agent
-# answered, decoded. Or error: why there is none, in one line, and code: the HTTP status, which is
-# absent when the agent cannot have understood the request. late: the time was over. old: the agent's
-# level is too low.
+# ask sends a request about a storage's volume, and returns a hash reference. Its key answer has the
+# decoded answer. After a failure, error has the reason in one line. code is the HTTP status, and is
+# absent if the agent cannot have understood the request. late means a timeout, and old that the agent's
+# API level is too low.
 #
-# $what is the part of the request's path after the volume, or a whole path; limit: seconds; body: a reference
-# to be encoded; query: a hash reference; level: of the agent's API, when more than $LEVEL is needed.
+# $what is the part of the request's path after the volume, or a whole path. The options are limit (in
+# seconds), body (a reference to encode), query (a hash reference) and level (if above $LEVEL).
 sub ask {
     my ($scfg, $method, $what, %opt) = @_;
 
@@ -61,7 +61,7 @@ sub ask {
     return understand($raw, $level);
 }
 
-# need is ask for those who cannot go on without an answer.
+# need is like ask, but returns the answer and dies after a failure.
 sub need {
     my ($scfg, $method, $what, %opt) = @_;
 
@@ -70,8 +70,8 @@ sub need {
     return $got->{answer};
 }
 
-# exchange sends the request and returns all that comes until the agent closes the connection. Dies
-# with "late\n" after the deadline.
+# exchange sends the request, and reads until the agent closes the connection. It dies with "late\n" after
+# the deadline.
 sub exchange {
     my ($request, $deadline) = @_;
 
@@ -82,7 +82,8 @@ sub exchange {
         await($socket, 1, $deadline);
         my $count = syswrite($socket, $request, length($request) - $sent, $sent);
         $sent += $count if defined($count);
-        # An agent that refuses early may close before it has read everything: it has answered then.
+        # An agent that refuses a request may close before it has read all of it. Its answer is still
+        # readable.
         last if !defined($count) && $! != EAGAIN && $! != EINTR;
     }
     my $answer = '';
@@ -111,7 +112,7 @@ sub open_socket {
         die "no agent answers at $SOCKET: systemctl start trinas\n" if $! == ENOENT || $! == ECONNREFUSED;
         die "$SOCKET: $!: only root may ask the agent\n" if $! == EACCES;
         die "ask the agent at $SOCKET: $!\n" if $! != EAGAIN;
-        # Its queue is full, and a Unix socket cannot be waited for there.
+        # The connection queue is full, and select cannot wait for that on a Unix socket.
         die "late\n" if clock_gettime(CLOCK_MONOTONIC) + $RETRY_SECONDS > $deadline;
         select(undef, undef, undef, $RETRY_SECONDS); ## no critic (ProhibitSleepViaSelect)
     }
@@ -134,7 +135,7 @@ sub await {
     return;
 }
 
-# understand takes an HTTP answer apart, of an agent that must be of a level.
+# understand parses an HTTP response, and checks that the agent has the needed API level.
 sub understand {
     my ($raw, $needed) = @_;
 
@@ -161,7 +162,7 @@ sub understand {
     return { code => $code, error => one_line($answer->{error} . ($hint ne '' ? ": $hint" : '')) };
 }
 
-# one_line makes a text fit for a log, and untaints it: it is only shown.
+# one_line turns a text into one line for a log. It also untaints it, because it is only displayed.
 sub one_line {
     my ($text) = @_;
 
@@ -171,19 +172,19 @@ sub one_line {
     return $text =~ m/\A(.{0,$MOST_TEXT})/ ? $1 : '';
 }
 
-# is_true tells whether a value of an answer is true; an absent one is not.
+# is_true tells whether a value in an answer is present and true.
 sub is_true {
     my ($value) = @_;
     return defined($value) && $value ? 1 : 0;
 }
 
-# number untaints a whole number; 0 for anything else.
+# number untaints a non-negative integer. It returns 0 for anything else.
 sub number {
     my ($value) = @_;
     return defined($value) && !ref($value) && $value =~ m/\A(\d{1,20})\z/ ? int($1) : 0;
 }
 
-# escape makes a text part of a URL (RFC 3986 section 2.1).
+# escape percent-encodes a text for a URL (RFC 3986 section 2.1).
 sub escape {
     my ($text) = @_;
 

@@ -2,9 +2,9 @@ package Trinas::Directory;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# Proxmox's storage in a directory, whose methods look at no file while the volume cannot be used through this
-# node: they would hang in the kernel until there is a primary, and keep Proxmox's lock for as long. This is the
-# one place that asks; who derives from it and calls SUPER has asked.
+# Wraps Proxmox's directory storage, so that its methods access no file while the volume is unavailable
+# through this node. They would hang in the kernel until there is a primary, and hold Proxmox's lock
+# meanwhile. A subclass gets this check by calling SUPER.
 
 use strict;
 use warnings;
@@ -15,7 +15,8 @@ use Trinas::Volume;
 
 use base qw(PVE::Storage::Plugin);
 
-# Methods of Proxmox's that look at files, by whether the storage's ID or its configuration comes first.
+# Proxmox's methods that access files, grouped by whether their first argument is the storage's ID or its
+# configuration.
 our @ID_FIRST = qw(alloc_image create_base free_image list_volumes);
 our @CONFIGURATION_FIRST = qw(
     clone_image get_import_metadata get_volume_attribute get_volume_notes prune_backups qemu_blockdev_options
@@ -24,7 +25,7 @@ our @CONFIGURATION_FIRST = qw(
     volume_snapshot_info volume_snapshot_rollback
 );
 
-our $asked; # the method under way has asked, and calls others
+our $asked; # true during a method that has done the check, so that nested calls skip it
 
 for my $method (@ID_FIRST, @CONFIGURATION_FIRST) {
     my $place = (grep { $_ eq $method } @ID_FIRST) ? 2 : 1;
@@ -39,7 +40,7 @@ for my $method (@ID_FIRST, @CONFIGURATION_FIRST) {
     *$method = $guarded;
 }
 
-# It looks at no file.
+# This method accesses no file.
 sub volume_qemu_snapshot_method {
     my ($class, @args) = @_;
     return PVE::Storage::DirPlugin::volume_qemu_snapshot_method($class, @args);

@@ -2,8 +2,9 @@ package Trinas::Disk;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# A virtual machine's raw disk without the kernel's NFS client: QEMU asks this node's agent itself, by NBD. Only what
-# QEMU reads and writes goes that way. Everything else has the same bytes through the mount.
+# Serves a virtual machine's raw disk without the kernel's NFS client: QEMU connects to this node's agent
+# over NBD. Only QEMU's reads and writes take that path. Other programs see the same data through the
+# mount.
 
 use strict;
 use warnings;
@@ -14,23 +15,23 @@ use Trinas::Agent;
 use Trinas::Volume;
 
 my $LIMIT = $Trinas::Volume::LIMIT;
-my $LEVEL = 5; # of the agent's API, which has disks since then
+my $LEVEL = 5; # the level of the agent's API that introduced disks
 
-# Seconds of QEMU's (BlockdevOptionsNbd in its qapi/block-core.json; the younger one is there since 7.0).
-my $RECONNECT = 4294967295; # for ever is not among them: the most. Then the guest would see errors.
-my $OPEN = 15; # always set: the agent lets QEMU wait while there is no primary, and Proxmox gives a start up after 30
+# QEMU's timeouts, in seconds (BlockdevOptionsNbd in its qapi/block-core.json; open-timeout needs 7.0).
+my $RECONNECT = 4294967295; # the maximum, as there is no "forever"; after it the guest would see errors
+my $OPEN = 15; # the agent lets QEMU wait while there is no primary, and Proxmox abandons a start after 30 s
 
-# blockdev gives the options of QEMU's block device for a guest's disk; nothing when it is a file for QEMU.
-# $options as for qemu_blockdev_options, $path: the image's in the volume.
+# blockdev returns the options of QEMU's block device for a guest's disk, or nothing if QEMU is to open it
+# as a file. $options is as for qemu_blockdev_options. $path is the image's path in the volume.
 #
-# A disk may be a file where a guest comes from and NBD where it migrates to, or the other way round: how QEMU reaches
-# a disk is no part of what it sends.
+# A guest may migrate between a node that uses the file and one that uses NBD, because the migration
+# stream does not say how QEMU reaches a disk.
 sub blockdev {
     my ($scfg, $storeid, $volname, $path, $options) = @_;
 
     return if ($scfg->{'trinas-disks'} // 'file') ne 'nbd';
-    # Firmware changes its variables in tiny steps, which only the kernel's cache makes bearable. Proxmox writes
-    # a cloud-init disk anew while the guest has it.
+    # Firmware updates its variables with tiny writes, which are too slow without the kernel's cache.
+    # Proxmox rewrites a cloud-init disk while the guest has it open.
     return if $options->{hints}->{'efi-disk'} || $volname =~ m!/vm-\d+-cloudinit\.!;
 
     my ($socket, $export, $inactive) = eval { where_is($scfg, $path) };
@@ -49,7 +50,8 @@ sub blockdev {
     };
 }
 
-# where_is gives the agent's socket for disks, the name that an image has there, and whether it is inactive on this node.
+# where_is returns the agent's NBD socket, the image's export name, and whether it is inactive on this
+# node.
 sub where_is {
     my ($scfg, $path) = @_;
 
@@ -60,12 +62,13 @@ sub where_is {
     return ($socket, $export, Trinas::Agent::is_true($disk->{inactive}));
 }
 
-# nodes_of gives the names of the block nodes by which a guest that runs here reaches an image over NBD, as a
-# reference. There are none when it has it as a file. undef: nobody can tell.
+# nodes_of returns an array reference with the names of the block nodes through which a local guest
+# reaches an image over NBD. It is empty if the guest has the image as a file, and undef if that is
+# unknown.
 sub nodes_of {
     my ($scfg, $vmid, $path) = @_;
 
-    # Who says that a guest runs has loaded it. The storage layer comes without.
+    # A caller that knows of a running guest has loaded this module. The storage layer does not load it.
     my $ask = PVE::QemuServer::Monitor->can('mon_cmd') or return;
     my $nodes = eval {
         my (undef, $export) = where_is($scfg, $path);
@@ -75,11 +78,11 @@ sub nodes_of {
     return [map { $_->{'node-name'} =~ m/\A([A-Za-z0-9._-]+)\z/ ? $1 : () } @$nodes];
 }
 
-# tell_size has QEMU learn the size that an image has now. It asks for it only when it connects, and connects anew only
-# when it wants something: so the agent hangs up, and a sector is read.
+# tell_size makes QEMU learn an image's new size. QEMU asks for the size only when it connects, and
+# reconnects only for a request. So the agent closes the connection, and QEMU is told to read a sector.
 #
-# The guest stands still until the sector is there, as in the block_resize that follows. That is at once, since the
-# image has just been changed. $nodes has the block nodes by guest.
+# The guest is frozen until that read completes, as in the block_resize that follows. The read is quick,
+# since the image has just been changed. $nodes maps each guest to its block nodes.
 sub tell_size {
     my ($scfg, $path, $nodes) = @_;
 

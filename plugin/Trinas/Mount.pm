@@ -2,13 +2,13 @@ package Trinas::Mount;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# Mounts a volume from this node's agent, and unmounts it. A mount is a unit of systemd's own, a
-# transient one: nothing of it is in the control group of whoever asked, so that a restart of
-# pvestatd does not end a mount that is under way, and a restart of the agent does not touch it. It
-# comes after trinas.service, so that at shutdown it is gone before the agent stops.
+# Mounts a volume from this node's agent, and unmounts it. Each mount is a transient systemd unit, outside
+# the caller's control group. So a restart of pvestatd does not kill a mount in progress, and a restart of
+# the agent does not affect it. The unit is ordered after trinas.service, so that it stops before the
+# agent at shutdown.
 #
-# Whether something is mounted is read from the kernel's table. The mounted directory itself is
-# never looked at: that would wait while the volume has no primary.
+# The kernel's mount table tells what is mounted. The mounted directory is never accessed, because that
+# would block while the volume has no primary.
 
 use strict;
 use warnings;
@@ -17,13 +17,13 @@ use File::Path;
 use PVE::ProcFSTools;
 use PVE::Tools;
 
-my $MOUNT_SECONDS = 15; # then systemd ends a mount.nfs that hangs
+my $MOUNT_SECONDS = 15; # after this, systemd kills a hung mount.nfs
 my $COMMAND_SECONDS = 20; # of any command run here
 my $LOCK_SECONDS = 30;
 
 our $LOCK_DIR = '/run/lock';
 
-# source tells what is mounted at a path, as "what" and "file system type"; nothing when nothing is.
+# source returns the source and the file system type of the mount at a path, or nothing.
 sub source {
     my ($path, $mounts) = @_;
 
@@ -32,9 +32,8 @@ sub source {
     return @at ? ($at[-1]->[0], $at[-1]->[2]) : ();
 }
 
-# is_mounted tells whether the volume is mounted at a path. Dies when something else is. $source as
-# the agent gives it; undef when it does not say: then any mount from this node's own NFS server with
-# the volume's name will do.
+# is_mounted tells whether the volume is mounted at a path, and dies if something else is. $source is the
+# source that the agent names. If it is undef, any loopback mount of the volume's name matches.
 sub is_mounted {
     my ($path, $volume, $source, $mounts) = @_;
 
@@ -44,8 +43,8 @@ sub is_mounted {
     die "something else is mounted at '$path': $what\n";
 }
 
-# mount_volume mounts, unless somebody else has done it meanwhile. $mount is the agent's word: source
-# and options; $extra: options that take precedence, by name (Trinas::Settings::mount_options).
+# mount_volume mounts the volume, unless another process has done so meanwhile. $mount has the source and
+# the options from the agent. $extra has options that take precedence (Trinas::Settings::mount_options).
 sub mount_volume {
     my ($storeid, $path, $volume, $mount, $extra) = @_;
 
@@ -73,12 +72,12 @@ sub mount_volume {
         return;
     };
     PVE::Tools::lock_file("$LOCK_DIR/trinas-mount-$storeid.lock", $LOCK_SECONDS, $work);
-    die $@ if $@; # lock_file's way to tell
+    die $@ if $@; # lock_file reports errors in $@
     return;
 }
 
-# prepare makes the directory under the mount, and makes it immutable: while the volume is not mounted
-# nothing can be written there, on the node's own disk.
+# prepare creates the mount point and makes it immutable, so that nothing is written to the node's own
+# disk while the volume is not mounted.
 sub prepare {
     my ($path) = @_;
 
@@ -101,17 +100,17 @@ sub set_immutable {
     return;
 }
 
-# unmount ends the mount. Not lazily it fails while the volume is used here.
+# unmount unmounts a path. Unless $lazy is set, it fails while the volume is in use on this node.
 sub unmount {
     my ($path, $lazy) = @_;
 
-    # umount itself could hang in the kernel; systemd's does so outside of this process.
+    # umount can hang in the kernel. If systemd runs it, that happens outside this process.
     my $command = $lazy ? ['/usr/bin/umount', '-l', '-c', $path] : ['/usr/bin/systemctl', 'stop', $path];
     PVE::Tools::run_command($command, timeout => $COMMAND_SECONDS, errmsg => "unmount '$path'");
     return;
 }
 
-# forget removes the directory under a mount that is gone.
+# forget removes an unused mount point.
 sub forget {
     my ($path) = @_;
 

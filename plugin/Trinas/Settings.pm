@@ -2,17 +2,18 @@ package Trinas::Settings;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# What can be set for a storage of type "trinas", where the web interface has it, and which values will do. A
-# wrong value dies with the property's name.
+# The settings of a storage of type "trinas": their names, their place in the web interface, and their
+# valid values. The error for an invalid value names the property.
 #
-# The schema has no patterns and no lengths: when Proxmox reads storage.cfg it drops a value that does not fit,
-# and the default would take its place, which is another volume. trinas-disks and trinas-formats may be dropped: their defaults work too.
+# The schema has no patterns and no lengths. When Proxmox reads storage.cfg, it drops a value that does
+# not match, and the default would then select another volume. Only trinas-disks and trinas-formats are
+# restricted, because their defaults work too.
 
 use strict;
 use warnings;
 
-# properties gives those that no other storage has. title and description are for Proxmox VE 9.3, which makes
-# its dialog of them.
+# properties returns the properties that no other storage has. Proxmox VE 9.3 builds its dialog from title
+# and description.
 sub properties {
     return {
         'trinas-volume' => {
@@ -49,19 +50,19 @@ sub properties {
     };
 }
 
-# Where the dialog has each. Hidden is what nobody needs to choose, and format, where it would offer some that
-# cannot be used here.
+# Where the dialog shows each property. Those that need no choice are hidden, and so is format, which
+# would offer unsupported values.
 my @SHOWN = qw(content nodes disable prune-backups max-protected-backups trinas-volume trinas-formats);
 my @ADVANCED = qw(preallocation snapshot-as-volume-chain trinas-disks trinas-options);
 my @HIDDEN = qw(path shared content-dirs create-subdirs format bwlimit trinas-cluster);
 
 my %FIXED = map { $_ => 1 } qw(path trinas-volume snapshot-as-volume-chain); # once the storage is added
 
-# options gives what a section of storage.cfg may have. All is optional: the dialog shows what is not, and asks
-# for it.
+# options returns the keys that a section of storage.cfg may have. All are optional, because the dialog
+# would show and require the others.
 sub options { return { map { $_ => { optional => 1, $FIXED{$_} ? (fixed => 1) : () } } @SHOWN, @ADVANCED, @HIDDEN } }
 
-# dialog gives the keys of plugindata that Proxmox VE 9.3 knows and others leave alone.
+# dialog returns the keys of plugindata that Proxmox VE 9.3 uses. Earlier versions ignore them.
 sub dialog {
     return (
         meta => { 'display-name' => 'trinas (replicated)' },
@@ -70,10 +71,10 @@ sub dialog {
     );
 }
 
-# formats gives those that images can have, and the usual one.
+# formats returns the supported image formats, and the default.
 sub formats { return [{ raw => 1, qcow2 => 1 }, 'raw'] }
 
-# offered_formats gives the formats that Proxmox may choose for a storage's new disks, as get_formats does.
+# offered_formats returns the formats that Proxmox may choose for a storage's new disks (get_formats).
 sub offered_formats {
     my ($scfg) = @_;
 
@@ -82,7 +83,7 @@ sub offered_formats {
     return { default => $scfg->{format} || $usual, valid => $valid };
 }
 
-# check_format dies when images of a storage cannot have it.
+# check_format dies if an image format is not supported.
 sub check_format {
     my ($storeid, $format) = @_;
 
@@ -91,7 +92,7 @@ sub check_format {
     die "storage '$storeid' cannot have images of format $format: use $use\n";
 }
 
-# check dies when one of these settings cannot be used.
+# check dies if one of the settings is invalid.
 sub check {
     my ($scfg) = @_;
 
@@ -105,16 +106,16 @@ sub check {
     return;
 }
 
-# Options that may be added, and whether they take a value. Not: what decides how safe the data are
-# (soft, intr, vers, proto), and where the agent is (port).
+# The mount options that may be added, with the pattern for their value. They exclude those that affect
+# the safety of data (soft, intr, vers, proto) or the agent's address (port).
 my $EXTRA = {
     (map { $_ => qr/\d{1,9}/ } qw(nconnect rsize wsize timeo retrans actimeo acregmin acregmax acdirmin acdirmax)),
     (map { $_ => undef } qw(noatime nodiratime relatime nosuid nodev noexec rdirplus nordirplus)),
     lookupcache => qr/all|none|pos|positive/,
 };
 
-# mount_options takes trinas-options apart: a hash reference of mount options by name with their text, and
-# whether "lazy-unmount" is among them.
+# mount_options parses trinas-options. It returns a hash reference that maps each option's name to its
+# text, and whether "lazy-unmount" is set.
 sub mount_options {
     my ($scfg) = @_;
 

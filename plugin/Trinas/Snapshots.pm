@@ -2,8 +2,8 @@ package Trinas::Snapshots;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# Snapshots and clones. Those of raw images are the agent's: made at once at any size, also while a guest runs.
-# qcow2 images have theirs inside, or as files beside them, by Proxmox's own methods.
+# Snapshots and clones. The agent creates those of raw images, instantly at any size, and also while a
+# guest runs. For qcow2 images, Proxmox's own methods keep them inside the image or in files beside it.
 
 use strict;
 use warnings;
@@ -20,11 +20,11 @@ use base qw(Trinas::Directory);
 
 my $LIMIT = $Trinas::Volume::LIMIT;
 
-# A backup's own snapshot of a container. Proxmox lets nobody else use the name.
+# The name of a backup's snapshot of a container. Proxmox reserves it.
 my $OF_BACKUP = 'vzdump';
 
-# What raw images can do beyond what Proxmox's directory has them do, by what is asked about: the image as it is, a
-# template, or a snapshot.
+# The features that raw images have here beyond those of Proxmox's directory storage, for the current
+# image, a template (base) and a snapshot.
 my $FEATURES = {
     snapshot => { current => 1, snap => 1 },
     clone => { base => 1, snap => 1 },
@@ -41,10 +41,10 @@ sub volume_has_feature {
     return $class->SUPER::volume_has_feature($scfg, $feature, $storeid, $volname, $snapname, @rest);
 }
 
-our $exported; # the snapshot that the export under way is of
+our $exported; # the snapshot that is being exported
 
-# Proxmox mounts and copies snapshots by their path. The agent gives a file, which goes with the snapshot: there is
-# nothing to be done when it is deactivated, and two may read it at once.
+# Proxmox mounts and copies snapshots by their path. The agent provides a file that is deleted with the
+# snapshot. So deactivation has nothing to do, and several readers may use it at once.
 sub filesystem_path {
     my ($class, $scfg, $volname, $snapname) = @_;
 
@@ -57,14 +57,14 @@ sub filesystem_path {
     return wantarray ? ("$scfg->{path}/$file", $vmid, $vtype) : "$scfg->{path}/$file";
 }
 
-# Nothing of the new image depends on what it is a clone of: its name tells of no base, as with LVM-thin.
+# A clone is independent of its source, so its name includes no base image, as with LVM-thin.
 sub clone_image {
     my ($class, $scfg, $storeid, $volname, $vmid, $snap) = @_;
 
     return $class->SUPER::clone_image($scfg, $storeid, $volname, $vmid, $snap) if !is_raw($class, $volname);
     die "cannot clone volume '$storeid:$volname': it is no template, and no snapshot is given\n"
         if !defined($snap) && !($class->parse_volname($volname))[5];
-    # The agent would take that of a removed image of the same name.
+    # Otherwise the agent would use the snapshot of a removed image of the same name.
     die "cannot clone volume '$storeid:$volname': it has no snapshot '$snap'\n" if defined($snap) && !has_snapshot($class, $scfg, $volname, $snap);
 
     my $name = $class->find_free_diskname($storeid, $scfg, $vmid, 'raw', 1);
@@ -94,14 +94,15 @@ sub volume_snapshot {
     my $take = sub { request($scfg, 'POST', 'snapshots', body => $body) };
     return if eval { $take->(); 1 };
     my $err = $@;
-    # A backup that was killed may have left its snapshot where the guest's configuration has none.
+    # A killed backup may have left its snapshot behind, without an entry in the guest's configuration.
     die $err if $snap ne $OF_BACKUP || !eval { has_snapshot($class, $scfg, $volname, $snap) };
     $class->volume_snapshot_delete($scfg, $storeid, $volname, $snap);
     $take->();
     return;
 }
 
-# Any snapshot will do: later ones stay. Proxmox asks for all of a guest's disks before it changes the first.
+# Any snapshot can be rolled back to, and later ones stay. Proxmox checks all of a guest's disks before it
+# changes the first.
 sub volume_rollback_is_possible {
     my ($class, $scfg, $storeid, $volname, $snap, $blockers) = @_;
 
@@ -114,7 +115,7 @@ sub volume_rollback_is_possible {
     return 1;
 }
 
-# Proxmox has stopped the guest, and has asked once more whether it is possible.
+# Proxmox has stopped the guest by now, and has called volume_rollback_is_possible again.
 sub volume_snapshot_rollback {
     my ($class, $scfg, $storeid, $volname, $snap) = @_;
 
@@ -134,10 +135,10 @@ sub volume_snapshot_delete {
 
     return as_writer($class, 'volume_snapshot_delete', $scfg, $storeid, $volname, $snap, $running) if !is_raw($class, $volname);
     my $query = { path => path_of($class, $scfg, $volname) };
-    # Asked for one that the image lacks, the agent would delete that of a removed image of the same name.
+    # If the image lacks the snapshot, the agent would delete that of a removed image of the same name.
     my $has = has_snapshot($class, $scfg, $volname, $snap);
     my $got = $has ? Trinas::Agent::ask($scfg, 'DELETE', in_agent($snap), query => $query, limit => $LIMIT->{claim}) : undef;
-    # One that is gone is as it should be: a deletion that was broken off can be done again.
+    # A missing snapshot is no error, so that an interrupted deletion can be repeated.
     if (!$has || Trinas::Volume::is_missing($got)) {
         warn "volume '$storeid:$volname' has no snapshot '$snap' any more\n";
     } elsif (defined($got->{error})) {
@@ -146,7 +147,7 @@ sub volume_snapshot_delete {
     return;
 }
 
-# A container's file system is on a loop device of this node, which the agent cannot have write what it remembers.
+# A container's file system is on a loop device of this node, and the agent cannot flush its cache.
 sub volume_snapshot_needs_fsfreeze { return 1 }
 
 sub volume_snapshot_info {
@@ -191,10 +192,10 @@ sub volume_export {
     return $class->SUPER::volume_export($scfg, $storeid, $fh, $volname, $format, undef, @rest);
 }
 
-# Functions, no methods
+# Plain functions
 
-# forget deletes all snapshots of an image that is about to be removed, of any format: Proxmox deletes none then, and
-# their room would never come back.
+# forget deletes all snapshots of an image that is about to be removed, whatever its format. Proxmox does
+# not delete them, and their space would never be reclaimed.
 sub forget {
     my ($class, $scfg, $volname) = @_;
 
@@ -214,7 +215,7 @@ sub is_raw {
     return Trinas::Volume::is_image($vtype) && $format eq 'raw';
 }
 
-# as_writer has Proxmox change the snapshots of an image that has them inside, or as files.
+# as_writer calls Proxmox's method for the snapshots of a qcow2 image, with the image activated.
 sub as_writer {
     my ($class, $method, $scfg, $storeid, $volname, @rest) = @_;
 
@@ -231,7 +232,8 @@ sub path_of {
     return Trinas::Volume::path_of($class, $scfg, $volname);
 }
 
-# serving waits for a primary, once in what Proxmox has asked for: so the agent can say why there is none.
+# serving waits for a primary, once for each call from Proxmox, so that the agent can say why there is
+# none.
 sub serving {
     my ($scfg) = @_;
     Trinas::Volume::serving($scfg, $LIMIT->{primary}) if !$Trinas::Directory::asked;
@@ -249,7 +251,7 @@ sub in_agent { my ($snap) = @_; return 'snapshots/' . Trinas::Agent::escape($sna
 sub snapshots_of {
     my ($class, $scfg, $volname) = @_;
     my $all = request($scfg, 'GET', 'snapshots', query => { path => path_of($class, $scfg, $volname) });
-    return [grep { !is_true($_->{removed}) } @$all]; # not those of an image that was there before
+    return [grep { !is_true($_->{removed}) } @$all]; # excludes those of a removed image of the same name
 }
 
 sub has_snapshot {

@@ -2,8 +2,8 @@ package Trinas::Transfer;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# Export and import as Proxmox has them, which end with a look at what is there: a stream that broke off, or an
-# image that somebody changed meanwhile, is an error, and not a guest's disk.
+# Proxmox's export and import, followed by a check of the size. A truncated stream, or an image that was
+# resized meanwhile, is an error and does not become a guest's disk.
 
 use strict;
 use warnings;
@@ -33,7 +33,7 @@ sub volume_export {
     return;
 }
 
-our $allocated_kib; # by the import under way
+our $allocated_kib; # the size that the current import has allocated
 
 sub volume_import {
     my ($class, $scfg, $storeid, $fh, $volname, $format, @rest) = @_;
@@ -70,7 +70,7 @@ sub volume_import {
     return $volid;
 }
 
-# Proxmox tells the size that a stream announces here, and nowhere else.
+# This is the only place where Proxmox passes on the size that a stream announces.
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $fmt, $name, $size) = @_;
 

@@ -2,11 +2,13 @@ package Trinas::Users;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# Finds who uses an image. Its activation does not tell: Proxmox activates images that it never deactivates, and
-# deactivates those that another guest has open. The agent knows the users over NBD, on all nodes. Those through the
-# mount are found here, without a look at the mount: virtual machines by their open files, containers by their loop devices.
+# Finds the users of an image. Its activation does not tell: Proxmox activates images that it never
+# deactivates, and deactivates those that another guest has open. The agent knows the NBD users on all
+# nodes. This module finds the users of the mount without accessing it: virtual machines by their open
+# files, and containers by their loop devices.
 #
-# A user is a hash: text, for people; guest, the ID of a virtual machine where that is known; pid or loop; here, if it is on this node.
+# A user is a hash with the keys text (for messages), guest (the ID of a virtual machine, if known), pid
+# or loop, and here (true if it is on this node).
 
 use strict;
 use warnings;
@@ -22,10 +24,10 @@ our $BLOCK_DEVICES = '/sys/block';
 our $NODES = '/etc/pve/nodes';
 
 my $LIMIT = $Trinas::Volume::LIMIT;
-my $LEVEL = 6; # of the agent's API, which knows users since then
+my $LEVEL = 6; # the level of the agent's API that introduced users
 
-# of_agent gives the agent's answer about an image (agent/image, Use), with users as above. It is empty if there is no
-# such image, or the agent is too old to tell.
+# of_agent returns the agent's answer about an image (agent/image, Use), with users as above. It is empty
+# if there is no such image, or the agent is too old.
 sub of_agent {
     my ($scfg, $path) = @_;
 
@@ -46,7 +48,8 @@ sub of_agent {
     return $use;
 }
 
-# has_detached tells whether a virtual machine says that it has no such disk. Without a connection the agent cannot see that.
+# has_detached tells whether a virtual machine reports that it has no such disk. The agent cannot see that
+# while QEMU is not connected.
 sub has_detached {
     my ($scfg, $vmid, $path) = @_;
 
@@ -54,8 +57,8 @@ sub has_detached {
     return defined($nodes) && !@$nodes;
 }
 
-# nbd_nodes gives the block nodes by which this node's virtual machines reach an image over NBD, by guest. The guest in
-# the image's name only owns it, and is asked if the agent knows of none.
+# nbd_nodes maps each local virtual machine that reaches an image over NBD to its block nodes. The guest
+# in the image's name may only be its owner, and is asked only if the agent knows of no user.
 sub nbd_nodes {
     my ($scfg, $path, $owner) = @_;
 
@@ -90,7 +93,8 @@ sub loops_of {
     return map { { text => "/dev/$_ on this node", loop => $_, here => 1 } } map { m!([^/]+)\z! } @loops;
 }
 
-# await_loops waits until no loop device has a file, at most $seconds: that of a stopped container goes a moment later.
+# await_loops waits up to $seconds until no loop device uses a file. That of a stopped container is
+# detached a moment later.
 sub await_loops {
     my ($file, $seconds) = @_;
 
@@ -99,8 +103,8 @@ sub await_loops {
     return;
 }
 
-# configured_on lists the guests of another node that have a volume attached. It is all that can be known of users
-# through that node's mount.
+# configured_on lists the guests of another node that have a volume attached. Nothing more can be known
+# about the users of that node's mount.
 sub configured_on {
     my ($node, $volid) = @_;
 
@@ -139,8 +143,9 @@ sub refuse_if_unreachable {
     die "$cannot: it is active on node $node, which does not answer: see trinas status, and try again in 10 s\n";
 }
 
-# refuse_rollback dies with what would keep an image from being rolled back to $snap. Proxmox asks while the guest
-# still runs, and does not say which guest it is. So one user on this node is taken for it, unless that has no such snapshot.
+# refuse_rollback dies if something prevents rolling an image back to $snap. Proxmox asks while the guest
+# still runs, and does not say which guest it is. So a single user on this node is assumed to be that
+# guest, unless it has no such snapshot.
 sub refuse_rollback {
     my ($scfg, $volid, $path, $snap) = @_;
 
@@ -170,7 +175,7 @@ sub names {
     return join(', ', grep { !$seen{$_}++ } map { $_->{text} } @users);
 }
 
-# entries gives the paths of a folder's entries whose names match; none if it cannot be read.
+# entries returns the paths of a directory's entries whose names match, or nothing if it cannot be read.
 sub entries {
     my ($folder, $pattern) = @_;
 
@@ -180,7 +185,7 @@ sub entries {
     return map { "$folder/$_" } @names;
 }
 
-# content gives what a small file holds; undef if it cannot be read.
+# content returns the content of a small file, or undef if it cannot be read.
 sub content {
     my ($file) = @_;
 

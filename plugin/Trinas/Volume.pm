@@ -2,8 +2,8 @@ package Trinas::Volume;
 
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-# Asks the agent about a storage's volume: whether it can be used through this node, what is known of a file,
-# and who may write an image. Only flush looks at the mount.
+# Asks the agent about a storage's volume: whether it is available through this node, a file's attributes,
+# and which nodes may write an image. Only flush accesses the mount.
 
 use strict;
 use warnings;
@@ -13,23 +13,23 @@ use JSON;
 use Trinas::Agent qw(is_true);
 use Trinas::Cache;
 
-# Time limits, in seconds. The agent answers "service" within 0.05.
+# Timeouts, in seconds. The agent answers "service" within 0.05 s.
 our $LIMIT = {
     status => 0.08, # of pvestatd
     check => 1,
-    remark => 2, # for what only adds a line to a task's log
-    primary => 15, # for the volume to have one, before the storage is used; a node that is cut off says so after 10
+    remark => 2, # for requests that only add a line to a task's log
+    primary => 15, # to wait for a primary; a node that is cut off reports that after 10 s
     activate => 40,
     release => 5,
     claim => 10,
     disk => 5,
-    loop => 3, # for the loop device of a stopped container to go
+    loop => 3, # for the loop device of a stopped container to be detached
     flush => 30,
     list => 20,
     provide => 25,
 };
 
-# serving waits until the volume can be used through this node; dies with the reason when it cannot.
+# serving waits until the volume is available through this node, and otherwise dies with the reason.
 sub serving {
     my ($scfg, $seconds) = @_;
 
@@ -58,7 +58,7 @@ sub in_volume {
     return substr($path, length($scfg->{path}) + 1);
 }
 
-# path_of gives where the file of a volume of Proxmox's is, or of a snapshot of it, from the trinas volume's root.
+# path_of returns the path of a Proxmox volume, or of its snapshot, relative to the trinas volume's root.
 sub path_of {
     my ($class, $scfg, $volname, $snapname) = @_;
 
@@ -66,7 +66,7 @@ sub path_of {
     return in_volume($scfg, $path);
 }
 
-# file_of gives what the agent knows of a file; dies when there is none.
+# file_of returns a file's attributes from the agent, and dies if the file does not exist.
 sub file_of {
     my ($class, $scfg, $volname, $seconds, $snapname) = @_;
 
@@ -74,15 +74,15 @@ sub file_of {
     return Trinas::Agent::need($scfg, 'GET', 'file', query => $query, limit => $seconds);
 }
 
-# flush has this node's kernel send what it has cached of the file at a path of the volume.
+# flush writes back this node's cached data of a file, given by its path in the volume.
 sub flush {
     my ($scfg, $path) = @_;
     return Trinas::Cache::flush("$scfg->{path}/$path", $LIMIT->{flush});
 }
 
-# is_image tells whether volumes of a type are a guest's, which one node writes while others may not. Proxmox
-# calls them images, from API 17 on also vm-vol, vm-state and ct-vol. A type that is not known yet is taken for
-# one: without a fence two nodes could write it.
+# is_image tells whether a content type is a guest's disk, which only one node may write. Proxmox calls
+# these images, and from API 17 on also vm-vol, vm-state and ct-vol. An unknown type counts as one,
+# because without fencing two nodes could write it.
 my %FILES = map { $_ => 1 } qw(iso vztmpl backup snippets import);
 
 sub is_image {
@@ -90,8 +90,8 @@ sub is_image {
     return !$FILES{$vtype};
 }
 
-# change activates or deactivates an image, with its snapshots where these are files of their own. The
-# answer is as Trinas::Agent::ask gives it.
+# change activates or deactivates an image, including the snapshot files of a qcow2 chain. It returns the
+# result of Trinas::Agent::ask.
 sub change {
     my ($scfg, $what, $path, $limit) = @_;
 
@@ -103,8 +103,8 @@ sub change {
     return Trinas::Agent::ask($scfg, 'POST', $what, body => $body, limit => $limit);
 }
 
-# as_writer runs $code, which changes the image and gives its result and the volume name that the image
-# has then (undef: none), while this node has the image active; afterwards it is as it was before.
+# as_writer activates an image on this node, runs $code, and restores the previous activation. $code
+# changes the image, and returns its result and the image's new volume name (undef if it was removed).
 sub as_writer {
     my ($class, $scfg, $volname, $code) = @_;
 
@@ -112,7 +112,7 @@ sub as_writer {
     return ($code->())[0] if !is_image($vtype);
 
     my $got = change($scfg, 'activate', path_of($class, $scfg, $volname), $LIMIT->{claim});
-    # Not found: $code knows best what to say.
+    # If the image is missing, $code has the better message.
     die "cannot change volume '$volname': $got->{error}\n" if defined($got->{error}) && !is_missing($got);
     my $was_active = !defined($got->{error}) && is_true($got->{answer}->{was_active});
 
@@ -120,8 +120,9 @@ sub as_writer {
     my $err = $@;
     $now = $volname if $err;
     if (defined($now)) {
-        # A snapshot may have given an image that is active a new file. Or there is none: when the oldest
-        # snapshot of a running guest is deleted, its file takes the image's place in the next step.
+        # A snapshot may have given an active image a new file. The file may also be missing: when the
+        # oldest snapshot of a running guest is deleted, its file takes the image's place in the next
+        # step.
         my $after = change($scfg, $was_active ? 'activate' : 'deactivate', path_of($class, $scfg, $now), $LIMIT->{claim});
         warn "volume '$now': $after->{error}\n" if defined($after->{error}) && !is_missing($after) && !$err;
     }

@@ -146,7 +146,7 @@ func (f *drillFlags) consent(ctx context.Context, plan drill.Plan, status func(c
 		return err
 	}
 	fmt.Fprint(f.errOut, drill.Describe(term.Clean(plan), term.Clean(st)))
-	switch typed, asked := term.Ask(os.Stdin, f.errOut, "Go on? [y/N] "); {
+	switch typed, asked := term.Ask(os.Stdin, f.errOut, "Continue? [y/N] "); {
 	case !asked:
 		return errors.New("nothing was done: to proceed, add --yes")
 	case !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes"):

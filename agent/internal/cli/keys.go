@@ -132,7 +132,7 @@ func awayText(keys replica.Keys) string {
 	return fmt.Sprintf("These nodes get their certificates automatically when they are back: %s.\n", strings.Join(away, ", "))
 }
 
-// renewAfterRemoval takes the worth from the copy of the keys that a removed node has. The removal stands whatever comes of it.
+// renewAfterRemoval invalidates a removed node's copy of the keys. A failure does not undo the removal.
 func (c *cli) renewAfterRemoval(ctx context.Context, node string) {
 	if _, err := c.renewKeys(ctx, c.client()); err != nil {
 		_ = c.errOut.Printf("%s has a copy of the cluster's keys, which are still valid: %v. If it leaves your hands: trinas keys renew\n", node, err)

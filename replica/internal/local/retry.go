@@ -164,7 +164,7 @@ func probeDisk(fsys disk.FS) error {
 // See replica.Node.RetryReplica.
 func (sv *Supervisor) Retry(ctx context.Context, name string) error {
 	if sv.Diskless {
-		return errors.New("this node runs without its data disk, and retries that by itself: see trinas health")
+		return errors.New("this node runs without its data disk, and retries that automatically: see trinas health")
 	}
 	v, err := sv.Cluster.FindVolume(ctx, name)
 	if err != nil {

@@ -3,12 +3,12 @@ package PVE::Storage::Custom::TrinasPlugin;
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
 # The storage type "trinas" of Proxmox VE: a volume of the trinas agent that runs on every node. To
-# Proxmox it is a shared directory, mounted from the node's own agent over NFS on loopback. This file
-# asks the agent and translates. It decides nothing and keeps nothing but the numbers of the last
-# status. Every question has a time limit.
+# Proxmox it is a shared directory, mounted from the node's own agent over NFS on loopback. The plugin
+# asks the agent and translates. It decides nothing, and caches only the sizes from the last status. Every
+# request has a timeout.
 #
-# Laid out as PVE::Storage::Plugin has its methods. Those that are not here are Proxmox's (Trinas::Directory,
-# Trinas::Snapshots, Trinas::Transfer).
+# The methods are in the order of PVE::Storage::Plugin. The others are inherited through Trinas::Transfer,
+# Trinas::Snapshots and Trinas::Directory.
 
 use strict;
 use warnings;
@@ -33,7 +33,7 @@ use Trinas::Volume;
 use base qw(Trinas::Transfer);
 
 my $LIMIT = $Trinas::Volume::LIMIT;
-my $STATUS_OLD = 60; # seconds that the last numbers do when the agent is late
+my $STATUS_OLD = 60; # seconds for which cached sizes are used if the agent does not answer in time
 
 # What each version of the storage API meant for this plugin:
 #  10  rename_volume, volume_snapshot_info, attributes           PVE 8.2, 8.3: inherited
@@ -49,9 +49,9 @@ my $STATUS_OLD = 60; # seconds that the last numbers do when the agent is late
 my $OLDEST_API = 10;
 my $NEWEST_API = 17;
 
-# A plugin of a version below APIVER, but not below APIVER - APIAGE, works as it is. Proxmox then warns at every
-# command all the same, and looks at the number for nothing else that matters here. So what this says is
-# whether the plugin fits: the running version when it does, and one that Proxmox refuses when it does not.
+# A plugin whose version is between APIVER - APIAGE and APIVER works unchanged. Proxmox still warns at
+# every command if it is below APIVER, and does not otherwise use the number. So api returns the running
+# version if the plugin is compatible with it, and otherwise one that Proxmox refuses.
 sub api {
     my ($version, $age) = (PVE::Storage::APIVER(), PVE::Storage::APIAGE());
     return $version >= $OLDEST_API && $version - $age <= $NEWEST_API ? $version : $NEWEST_API;
@@ -63,12 +63,12 @@ sub type {
     return 'trinas';
 }
 
-# isolate-properties is left out: it would keep these from other storages, whose names differ anyway, and who asks
-# for it and does not fit is not loaded.
+# isolate-properties is not set. Our property names are unique anyway, and Proxmox does not load a plugin
+# that sets it and fails its checks.
 sub plugindata {
     my $known = PVE::Storage::Plugin->get_vtype_subdirs();
     my @types = grep { exists($known->{$_}) } qw(images rootdir vztmpl iso backup snippets import);
-    push @types, qw(vm-vol vm-state ct-vol) if PVE::Storage::APIVER() >= 17; # parts of images and rootdir
+    push @types, qw(vm-vol vm-state ct-vol) if PVE::Storage::APIVER() >= 17; # subtypes of images and rootdir
     return {
         content => [{ map { $_ => 1 } @types }, { images => 1 }],
         format => Trinas::Settings::formats(),
@@ -81,7 +81,8 @@ sub properties {
     return Trinas::Settings::properties();
 }
 
-# Proxmox loads no storage at all when an option has no property: only what this version knows.
+# Proxmox loads no storage at all if an option has no property, so list only those that this version
+# knows.
 sub options {
     my ($class) = @_;
 
@@ -90,8 +91,8 @@ sub options {
     return { map { $_ => $options->{$_} } grep { $known->{$_} } keys %$options };
 }
 
-# Also called for every entry when storage.cfg is read, with $create. It must not die then: an entry
-# that cannot be read is in the way of others.
+# Proxmox also calls this, with $create, for every entry when it reads storage.cfg. It must not die then,
+# because an unreadable entry affects other storages.
 sub check_config {
     my ($class, $storeid, $config, $create, $skip_schema_check) = @_;
 
@@ -105,8 +106,8 @@ sub check_config {
     return $class->SUPER::check_config($storeid, $config, $create, $skip_schema_check);
 }
 
-# Proxmox's dialogs choose qcow2 whenever it is offered. Disks that exist, and those that are asked for as qcow2, do not
-# depend on this.
+# Proxmox's dialogs choose qcow2 whenever it is offered. This does not affect existing disks, or those
+# that are explicitly requested as qcow2.
 sub get_formats {
     my ($class, $scfg, $storeid) = @_;
     return Trinas::Settings::offered_formats($scfg);
@@ -114,11 +115,11 @@ sub get_formats {
 
 # Hooks: called under the lock of storage.cfg.
 
-# folders_of gives the directories that the storage's content needs, from the volume's root.
+# folders_of returns the directories that the storage's content needs, relative to the volume's root.
 sub folders_of {
     my ($class, $storeid, $scfg) = @_;
 
-    my $content = $scfg->{content} // $class->plugindata()->{content}->[1]; # Proxmox adds that one later
+    my $content = $scfg->{content} // $class->plugindata()->{content}->[1]; # Proxmox adds the default later
     my %has = map { m/^(?:vm|ct)-/ ? (images => 1) : ($_ => 1) } grep { $content->{$_} } keys %$content;
     my @types = grep { $has{$_} } sort keys %{ $class->get_vtype_subdirs() };
     my $of = {};
@@ -133,7 +134,7 @@ sub folders_of {
     return [sort keys %$of];
 }
 
-# provide has the agent make sure that the volume can be used, on these nodes, within seconds.
+# provide asks the agent to make the volume usable on the given nodes, within $seconds.
 sub provide {
     my ($class, $storeid, $scfg, $nodes, $create, $seconds) = @_;
 
@@ -145,8 +146,8 @@ sub provide {
     return Trinas::Agent::need($scfg, 'POST', 'provide', body => $body, limit => $seconds);
 }
 
-# A node without the plugin that saves any storage's settings deletes this storage from storage.cfg:
-# hence every node has to be ready.
+# Every node has to be ready: a node without the plugin deletes this storage from storage.cfg when it
+# saves the settings of any storage.
 sub on_add_hook {
     my ($class, $storeid, $scfg, %param) = @_;
 
@@ -155,7 +156,7 @@ sub on_add_hook {
     my ($cluster) = ($answer->{cluster} // '') =~ m/\A([A-Za-z0-9-]{1,64})\z/
         or die "the agent does not say which trinas cluster this node belongs to\n";
     $scfg->{'trinas-cluster'} = $cluster;
-    # Not a default: storages that are there already go on as they are.
+    # This is not the property's default, so that existing storages keep their behaviour.
     $scfg->{'trinas-disks'} //= 'nbd';
     return;
 }
@@ -180,8 +181,8 @@ sub on_update_hook_full {
     return;
 }
 
-# The volume and its data stay (trinas volume delete removes them). Never dies: also called to clean
-# up after an addition that failed.
+# The volume and its data stay (trinas volume delete removes them). This never dies, because Proxmox also
+# calls it to clean up after a failed addition.
 sub on_delete_hook {
     my ($class, $storeid, $scfg) = @_;
 
@@ -196,8 +197,8 @@ sub on_delete_hook {
 
 # Storage
 
-# Dies when this node cannot serve while others may. Proxmox shows the reason, whereas for a result of 0 it says only
-# "not online". What the agent refuses is left to activate_storage.
+# Dies if this node cannot serve the volume while others may. Proxmox shows the reason, whereas for a
+# result of 0 it says only "not online". An error from the agent is left to activate_storage.
 sub check_connection {
     my ($class, $storeid, $scfg) = @_;
 
@@ -209,8 +210,8 @@ sub check_connection {
     die Trinas::Agent::one_line($why) . "\n";
 }
 
-# Who activates a storage looks at its files next, and would hang there without a primary. pvestatd does not, and
-# comes again in 10 s.
+# A caller that activates a storage accesses its files next, and would hang without a primary. So this
+# waits for one, except in pvestatd, which accesses no files and calls again after 10 s.
 sub activate_storage {
     my ($class, $storeid, $scfg, $cache) = @_;
 
@@ -246,14 +247,15 @@ sub deactivate_storage {
     return 1;
 }
 
-# is_pvestatd tells whether this process is the one that looks at every storage in turn: while it waits for one,
-# the cluster hears nothing of the others.
+# is_pvestatd tells whether this process is the daemon that polls all storages in turn. While it waits for
+# one, the cluster gets no status of the others.
 sub is_pvestatd { return $0 =~ m!(?:\A|/)pvestatd\b! ? 1 : 0 }
 
-my $numbers = {}; # of each storage's last status
+my $numbers = {}; # the sizes from each storage's last status
 
-# From the agent, never from the mount. An agent that is late once, or an election, does not make the storage
-# look offline to pvestatd; a command has no last numbers, and waits longer.
+# The sizes come from the agent, never from the mount. Because they are cached, one late answer or an
+# election does not make the storage look offline to pvestatd. Other callers have no cache, and wait
+# longer.
 sub status {
     my ($class, $storeid, $scfg, $cache) = @_;
 
@@ -284,7 +286,7 @@ sub get_identity {
     return $identity;
 }
 
-# Volumes, which are images, templates and so on in Proxmox's words
+# Volumes, which in Proxmox's terms are images, templates and so on
 
 sub list_images {
     my ($class, $storeid, $scfg, $vmid, $vollist, $cache) = @_;
@@ -297,7 +299,7 @@ sub list_images {
 
     my $res = [];
     for my $image (@$images) {
-        # Untaints. Snapshots that are files of their own are part of their image.
+        # The match untaints. Snapshot files of a qcow2 chain are not listed separately.
         next if $image->{path} !~ m!/(\d+)/([^/\s]+\.($formats))\z!;
         my ($owner, $name, $format) = ($1, $2, $3);
         next if $name =~ m/\Asnap-.*\.qcow2\z/;
@@ -336,8 +338,8 @@ sub volume_size_info {
     return ($size, $format, number($file->{used_bytes}), $parent, number($file->{ctime_sec}));
 }
 
-# An image that is activated is written by this node alone, and by those that have it active and are in
-# touch (a live migration). Other files, and what is only read, are not recorded.
+# An activated image may be written only by this node, and by reachable nodes that have it active too
+# (during a live migration). Activation is not recorded for other files, or for read-only ones.
 sub activate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname, $cache, $hints) = @_;
 
@@ -356,9 +358,9 @@ sub activate_volume {
     return 1;
 }
 
-# Proxmox also deactivates what another guest has open. That stays active: the agent sees to it for NBD, and this for the
-# mount. Without a primary it stays active too, which is only a warning. A flush that fails is an error, because it must
-# keep a container from starting on another node.
+# Proxmox also deactivates images that another guest has open. Such an image stays active: the agent
+# ensures that for NBD, and this method for the mount. Without a primary it stays active too, with a
+# warning. A failed flush is an error, because it must keep a container from starting on another node.
 sub deactivate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname, $cache) = @_;
 
@@ -376,12 +378,12 @@ sub deactivate_volume {
     return 1 if @users;
 
     my $got = Trinas::Volume::change($scfg, 'deactivate', $path, $LIMIT->{release});
-    # One that is gone is active nowhere.
+    # A deleted image is not active anywhere.
     warn "$stays: $got->{error}\n" if defined($got->{error}) && !Trinas::Volume::is_missing($got);
     return 1;
 }
 
-# Only raw images that a guest may write can be reached over NBD: templates and snapshots are files.
+# Only writable raw images are served over NBD. Templates and snapshots are opened as files.
 sub qemu_blockdev_options {
     my ($class, $scfg, $storeid, $volname, $machine_version, $options) = @_;
 
@@ -390,8 +392,8 @@ sub qemu_blockdev_options {
     return $disk // $class->SUPER::qemu_blockdev_options($scfg, $storeid, $volname, $machine_version, $options);
 }
 
-# Changes to an image. Where a guest ran last may still have it active, and then nobody else can change
-# it: so this node activates it for the change (as_writer).
+# Changes to an image. The node where a guest last ran may still have it active, and then no other node
+# can change it. So this node activates it for the change (as_writer).
 
 sub create_base {
     my ($class, $storeid, $scfg, $volname) = @_;
@@ -403,7 +405,7 @@ sub create_base {
     });
 }
 
-# The base class would make others too, which nobody could list or use here.
+# The base class would also create formats that this plugin cannot list or use.
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $fmt, $name, $size) = @_;
 
@@ -445,7 +447,8 @@ sub volume_resize {
     };
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub { return (scalar($resize->(0)), $volname) }) if !$running;
 
-    # QEMU makes a file larger itself, in Proxmox's next step. Over NBD it can only learn that its disk has grown.
+    # QEMU enlarges a file itself, in Proxmox's next step. Over NBD it can only learn that its disk has
+    # grown.
     my $path = Trinas::Volume::path_of($class, $scfg, $volname);
     my $nodes = Trinas::Snapshots::is_raw($class, $volname) ? Trinas::Users::nbd_nodes($scfg, $path, ($class->parse_volname($volname))[2]) : {};
     return $resize->($running) if !%$nodes;
@@ -455,10 +458,10 @@ sub volume_resize {
     return;
 }
 
-# Functions, no methods
+# Plain functions
 
-# before_unlink comes before an image is removed or renamed. It dies if QEMU has it open over NBD, which reconnects by that
-# name, and lets the last writes of a stopped container arrive.
+# before_unlink prepares the removal or renaming of an image. It dies if QEMU has the image open over NBD,
+# because QEMU reconnects by name. It also flushes the last writes of a stopped container.
 sub before_unlink {
     my ($class, $scfg, $volname, $cannot) = @_;
 
@@ -482,8 +485,8 @@ sub without_chattr {
     return scalar($code->());
 }
 
-# recorded gives the path in the volume of an image whose activation is recorded: those that a guest
-# may write. Nothing for what is only read.
+# recorded returns an image's path in the volume if its activation is recorded, which is the case if a
+# guest may write it. Otherwise it returns nothing.
 sub recorded {
     my ($class, $scfg, $volname, $snapname) = @_;
 

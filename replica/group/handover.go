@@ -205,10 +205,12 @@ func (g *Group) chooseTransferTarget(fit func(id uint64) bool) (best uint64) {
 }
 
 // Fast reports whether a member has reported that its log is not slow, and the link to it is
-// healthy. Only the owner of the Raft loop may call it.
+// healthy. Unless this member's disk is stalled, it must also reach as many voters (see links.go).
+// Only the owner of the Raft loop may call it.
 func (g *Group) Fast(id uint64) bool {
 	reported := g.member(id).leadership
-	return reported.logReported && !reported.slowLog && !g.linkFaulty(id)
+	return reported.logReported && !reported.slowLog && !g.linkFaulty(id) &&
+		(!g.reachesFewer(id) || g.opt.DiskHealth.IsStalled())
 }
 
 // Yield transfers leadership to the best member that fit accepts. If there is none, this member

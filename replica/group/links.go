@@ -23,6 +23,10 @@ import (
 //	faulty to a majority   better             the same; if that fails or an entry is stalled,
 //	                                          it steps down and does not campaign
 //
+// Links to voters count for more than a slow log or little free space. If the link between two of
+// three voters is faulty, every majority includes the third. Another leader would wait for the same
+// disk, and block the guests of one node as well. Only a stalled disk still makes the third hand over.
+//
 // Members report the cost of their links in each heartbeat response (sparefields.go). Releases up to
 // 0.2.0 report no cost and are never considered better. The leader's heartbeats say whether an entry
 // has been uncommitted for an election timeout. resync.go then lifts its rate limit.
@@ -135,6 +139,26 @@ func (g *Group) betterLinked(since time.Duration) (ids []uint64) {
 // leadership back.
 func (g *Group) worseLinked(id uint64) bool { return g.member(id).link.cost > g.linkCost(id) }
 
+// reachesMore reports whether a member has good links to more voters than this one.
+func (g *Group) reachesMore(id uint64) bool {
+	return g.member(id).link.cost/voterCost < g.linkCost(id)/voterCost
+}
+
+// reachesFewer reports whether a member has good links to fewer voters than this one.
+func (g *Group) reachesFewer(id uint64) bool {
+	return g.member(id).link.cost/voterCost > g.linkCost(id)/voterCost
+}
+
+// keepsLeadership reports whether a member with better links would keep the leadership. One with a
+// slow log or a full disk hands it back at once if this member is Fast in its view.
+func (g *Group) keepsLeadership(id uint64) bool {
+	reported := g.member(id).leadership
+	if g.reachesMore(id) && !reported.diskStalled {
+		return true
+	}
+	return !reported.slowLog && (g.isAmple(reported.freeSpace) || !g.isAmple(g.hostFreeSpace()))
+}
+
 // watchLinks gives up the leadership if another member has better links. The leader calls it on
 // each tick.
 func (g *Group) watchLinks(now time.Duration) {
@@ -165,11 +189,7 @@ func (g *Group) watchLinks(now time.Duration) {
 		g.stepAside(now, "its links to a majority of the replicas are faulty")
 	case lasted >= settle && now-l.tried >= settle:
 		l.tried = now
-		// A member with a slow log or a full disk would hand the leadership back at once.
-		fit := func(id uint64) bool {
-			reported := g.member(id).leadership
-			return slices.Contains(better, id) && !reported.slowLog && (g.isAmple(reported.freeSpace) || !g.isAmple(g.hostFreeSpace()))
-		}
+		fit := func(id uint64) bool { return slices.Contains(better, id) && g.keepsLeadership(id) }
 		if to := g.yield(fit); to != 0 {
 			g.Log.Warn("handing over to a node with better network links", "event", "primary-leaves", "peer", g.host.NameOf(to))
 		}

@@ -183,23 +183,41 @@ func TestHalfBroken_QueuedEntries(t *testing.T) {
 	})
 }
 
-// Goal: with the link between two of three nodes cut, the third becomes the primary, and the guests of all three continue.
+// Goal: with the link between two of three nodes cut, the third becomes the primary, and the guests of all three continue. It also
+// stays the primary if it would otherwise hand over: every majority includes it, so another primary would only block more guests.
 func TestHalfBroken_OneLink(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := New(t, 3440, 3)
-		vol := c.Volume("v")
-		f := c.create(vol, "f")
-		c.Transfer(vol, 1)
-		guests := c.startGuests(vol, f, blockBytes, 100*time.Millisecond, 1, 2, 3)
-		defer guests.stop()
-		c.Net.Cut(1, 2)
-		c.Net.Cut(2, 1)
-		time.Sleep(mostWait + time.Second)
-		guests.mustContinue(mostWait, 1, 2, 3)
-		c.mustReport(3, replica.Warning, "link-cut", "node1 and node2 are running and do not reach each other")
-		c.Net.repair(1)
-	})
+	for name, trouble := range map[string]func(*Cluster){
+		"healthy":     func(*Cluster) {},
+		"slow log":    func(c *Cluster) { c.slowDisk(3, 300*time.Millisecond) },
+		"nearly full": func(c *Cluster) { c.LimitFreeSpace(3, 200<<20) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := New(t, 3440, 3)
+				vol := c.Volume("v")
+				f := c.create(vol, "f")
+				c.Transfer(vol, 1)
+				guests := c.startGuests(vol, f, blockBytes, 100*time.Millisecond, 1, 2, 3)
+				defer guests.stop()
+				defer c.Net.repair(1)
+				time.Sleep(time.Second)
+				trouble(c)
+				time.Sleep(3 * time.Second)
+				c.Net.Cut(1, 2)
+				c.Net.Cut(2, 1)
+				time.Sleep(mostWait + time.Second)
+				guests.mustContinue(mostWait, 1, 2, 3)
+				before := c.status(3).Volumes[0]
+				time.Sleep(mostWait)
+				if now := c.status(3).Volumes[0]; now.Primary != "node3" || now.Term != before.Term {
+					t.Errorf("%s leads in term %d, after %s in term %d", now.Primary, now.Term, before.Primary, before.Term)
+				}
+				c.mustReport(3, replica.Warning, "link-cut", "node1 and node2 are running and do not reach each other")
+			})
+		})
+	}
 }
 
 // Goal: a fault that all nodes share causes no election, since no other primary would do better: reads and small writes continue.

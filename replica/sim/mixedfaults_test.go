@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica"
+	"trinas/replica/internal/slowlog"
 )
 
 // faults returns all kinds. After each one all nodes run and reach each other again, unless one has survived alone.
@@ -15,6 +16,7 @@ func (m *mixed) faults() []action {
 	shortOutage := func(ids ...uint64) { m.outage(m.fault.duration("off", 0, 2*time.Second), ids...) }
 	return append([]action{
 		{"half-broken", 1, func() { m.halfBroken(m.anyNode()) }},
+		{"cut-link", 2, func() { m.cutLink(m.dataNode("slow")) }},
 		{"damage", 0, m.damageFiles},
 		{"full-disks", 2, m.fullDisks},
 		{"full-logs", 2, m.fullLogs},
@@ -211,6 +213,27 @@ func (m *mixed) halfBroken(id uint64) {
 	time.Sleep(mostWait + 2*time.Second)
 	m.guests.mustContinue(mostWait, served...)
 	m.c.Net.repair(id)
+}
+
+// cutLink makes one node's log slow, cuts the link between two others, and expects the guests of all nodes to
+// continue. It does nothing beside a witness, where a cut link leaves only one node to serve.
+func (m *mixed) cutLink(slow uint64) {
+	if m.dataNodes == 2 {
+		return
+	}
+	m.awaitHealthy(slow)
+	all, ends := nodesUpTo(m.size), m.othersThan(slow)[:2]
+	for _, node := range all {
+		m.guests.takeLongest(node)
+	}
+	m.tell("the log of node %d is slow, and the link between nodes %d is cut", slow, ends)
+	m.c.slowDisk(slow, slowlog.Threshold)
+	m.c.Net.Cut(ends[0], ends[1])
+	m.c.Net.Cut(ends[1], ends[0])
+	time.Sleep(mostWait + 2*time.Second)
+	m.guests.mustContinue(mostWait, all...)
+	m.c.Net.repair(ends[0])
+	m.c.slowDisk(slow, 0)
 }
 
 // stalledDisks makes the disks of one node, of the secondaries or of all nodes stop answering for a

@@ -432,3 +432,27 @@ func TestDataDisk_RetriesBackOff(t *testing.T) {
 		}
 	})
 }
+
+// Goal: the only node that reaches both others still hands over while its disk hangs, and does not get the primary
+// back until the disk answers again.
+func TestSlowDisk_HangsBesideCutLink(t *testing.T) {
+	t.Parallel()
+	withHardDisks(t, 3, func(t *testing.T, c *poolCase) {
+		defer c.Net.repair(2)
+		c.Net.Cut(2, 3)
+		c.Net.Cut(3, 2)
+		longest, stop := c.reader(1)
+		defer stop()
+		time.Sleep(3 * time.Second)
+		c.hdd(1).Stall()
+		time.Sleep(mostStallWait + 5*time.Second)
+		before := c.bulkStatus(1)
+		longest()
+		time.Sleep(20 * time.Second)
+		if took, now := longest(), c.bulkStatus(1); took > time.Second || now.Primary == "node1" || now.Term != before.Term {
+			t.Errorf("a read takes %s, and %s leads in term %d, after term %d", took, now.Primary, now.Term, before.Term)
+		}
+		c.hdd(1).Resume()
+		c.wait("the primary's return", func() bool { return c.Primary(c.bulk) == 1 })
+	})
+}

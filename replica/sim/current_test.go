@@ -2,12 +2,15 @@ package sim
 
 import (
 	"context"
+	"fmt"
+	"net/netip"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"trinas/replica"
+	"trinas/replica/volume"
 )
 
 // Goal: a command is judged by all that the cluster has decided before it, on whichever node it is typed. Method: node 3 hears nothing while
@@ -56,6 +59,42 @@ func TestCommands_RightAfterAWitnessHasArrived(t *testing.T) {
 		}
 		if err := c.Node(2).SetReplicas(ctx, "v", 2); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// Goal: a command that has taken effect succeeds, although its answer was lost and it was sent again to the next primary.
+// Method: the cluster's primary restarts at each moment of the command's way.
+func TestCommands_AnswerLost(t *testing.T) {
+	t.Parallel()
+	const delay = 10 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := New(t, 2541, 3), t.Context()
+		c.Net.SetDelay(delay)
+		client := netip.MustParsePrefix("192.0.2.0/24")
+		commands := []func(*replica.Node) error{
+			func(n *replica.Node) error { _, err := n.CreateVolume(ctx, "v", 3); return err },
+			func(n *replica.Node) error {
+				return n.Allow(ctx, "v", volume.Rule{Client: client, Squash: volume.SquashRoot})
+			},
+			func(n *replica.Node) error { return n.Deny(ctx, "v", client) },
+			func(n *replica.Node) error { return n.DeleteVolume(ctx, "v") },
+		}
+		for after := 5 * delay; after <= 11*delay; after += delay {
+			for i, command := range commands {
+				c.awaitOK(1)
+				var primary uint64
+				_, err := fmt.Sscanf(c.status(1).Cluster.Primary, "node%d", &primary)
+				c.must(err)
+				node, result := c.Node(primary%3+1), make(chan error)
+				go func() { result <- command(node) }()
+				time.Sleep(after)
+				c.Crash(primary)
+				c.Start(primary)
+				if err := <-result; err != nil {
+					t.Errorf("command %d, with a restart after %s: %v", i, after, err)
+				}
+			}
 		}
 	})
 }

@@ -44,6 +44,8 @@ type Catalog struct {
 
 	caughtUp   atomic.Bool   // at least once since the start
 	catchingUp chan struct{} // semaphore of CatchUpOnce
+
+	proposals proposals
 }
 
 // New returns the catalog of a state machine that log feeds. closing is closed when the node closes.
@@ -132,16 +134,6 @@ func (c *Catalog) CatchUpOnce(ctx context.Context) error {
 	}
 	c.caughtUp.Store(true)
 	return nil
-}
-
-// Propose proposes a command to the cluster log, and returns once this node has applied it.
-func (c *Catalog) Propose(ctx context.Context, command cluster.Command) (index uint64, errno volume.Errno, err error) {
-	command.Time = time.Now().UnixNano()
-	entry, err := command.Encode()
-	if err != nil {
-		return 0, 0, err
-	}
-	return c.log.Commit(ctx, entry)
 }
 
 // Save makes this node's copy of the cluster state durable.

@@ -111,7 +111,7 @@ func (sv *Supervisor) Open() error {
 
 func (sv *Supervisor) openCluster() error {
 	dir, _ := sv.Pools.Default().Dir() // it is always available
-	return sv.openGroup(cluster.Group, "cluster", sv.Cluster.Machine, sv.Pools.Default(), dir)
+	return sv.openGroup(cluster.Group, "cluster", sv.Cluster, sv.Pools.Default(), dir)
 }
 
 // openGroup opens the member of a group whose files are below dir, the directory of pool p.

@@ -27,7 +27,7 @@ func clusterEvents() []Event {
 			Name: "peer-unreachable", ID: "955de5c9d4f14899bb9d40c1c2c044d1", Level: slog.LevelWarn,
 			Shared:  true,
 			Text:    "A node is unreachable",
-			Meaning: "The agent keeps trying, and logs again if the reason changes.",
+			Meaning: "The agent keeps trying, and logs each reason once.",
 			Next: "Check that the agent runs there, and that port 7370 is open between the nodes. If the " +
 				"node has a new address and does not connect within seconds, use trinas node address.",
 		},

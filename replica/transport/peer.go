@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -32,7 +33,7 @@ type peer struct {
 	notifiedUp bool       // the handler's last notification was PeerUp
 
 	dialErrorsMu sync.Mutex
-	dialErrors   map[string]string // the last logged dial error, by address
+	dialErrors   []dialFailure // those that were logged since the last connection, oldest first
 }
 
 // traffic sends and receives the data of one lane. For each connection, open is called first. Then
@@ -261,8 +262,14 @@ func (p *peer) use(addr string) {
 	}
 }
 
-// logDialError logs a failed dial, unless the previous dial to that address failed for the same
-// reason.
+// dialFailure is the cause of a failed dial to an address.
+type dialFailure struct{ addr, cause string }
+
+// maxDialErrors bounds peer.dialErrors.
+const maxDialErrors = 16
+
+// logDialError logs each cause of failed dials to an address once. Dials to a host that is down
+// alternate between a timeout and "no route to host", for as long as the outage lasts.
 func (p *peer) logDialError(l lane, addr string, err error) {
 	root := err // the innermost error has no port numbers, which differ each time
 	for next := err; next != nil; next = errors.Unwrap(next) {
@@ -270,13 +277,12 @@ func (p *peer) logDialError(l lane, addr string, err error) {
 	}
 	p.dialErrorsMu.Lock()
 	defer p.dialErrorsMu.Unlock()
-	if text := root.Error(); text != p.dialErrors[addr] && p.ctx.Err() == nil && !errors.Is(err, context.Canceled) {
-		if p.dialErrors == nil {
-			p.dialErrors = map[string]string{}
-		}
-		p.dialErrors[addr] = text
-		p.log.Warn("cannot connect to node; retrying", "event", "peer-unreachable", "address", addr, "lane", l.String(), "err", err)
+	failure := dialFailure{addr, root.Error()}
+	if slices.Contains(p.dialErrors, failure) || p.ctx.Err() != nil || errors.Is(err, context.Canceled) {
+		return
 	}
+	p.dialErrors = append(p.dialErrors[max(0, len(p.dialErrors)+1-maxDialErrors):], failure)
+	p.log.Warn("cannot connect to node; retrying", "event", "peer-unreachable", "address", addr, "lane", l.String(), "err", err)
 }
 
 // resetDialErrors makes logDialError log the next failure again.

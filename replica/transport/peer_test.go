@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -204,4 +206,21 @@ func TestLossHandler(t *testing.T) {
 	one.mu.Unlock()
 	bulk.fail(syscall.ETIMEDOUT)
 	one.seen.awaitEvents(t, "up 2", "lost 2, refused false: bulk lane: connection timed out", "up 2")
+}
+
+// Goal: an outage fills no journal, even if its dials fail with changing errors. The next outage is logged again.
+func TestPeer_LogsEachCauseOnce(t *testing.T) {
+	var out strings.Builder
+	p := &peer{ctx: t.Context(), log: slog.New(slog.NewTextHandler(&out, nil))}
+	for outage := 1; outage <= 2; outage++ {
+		for port := range 10 {
+			for _, cause := range []error{os.ErrDeadlineExceeded, syscall.EHOSTUNREACH} {
+				p.logDialError(beatLane, "192.0.2.1:7370", fmt.Errorf("dial from port %d: %w", port, cause))
+			}
+		}
+		if lines := strings.Count(out.String(), "\n"); lines != 2*outage {
+			t.Errorf("%d outages have left %d lines:\n%s", outage, lines, &out)
+		}
+		p.resetDialErrors()
+	}
 }

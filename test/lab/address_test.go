@@ -233,7 +233,8 @@ func TestCloned(t *testing.T) {
 	t.Logf("status:\n%s", status)
 	events, err := n1.control.Events(ctx, began)
 	u.must(err)
-	if u.hadSlowLog() {
+	// The tests share one disk. If that is slow, the nodes say so and hand over, whatever the copy does.
+	if slices.ContainsFunc(events.Events, func(e control.Event) bool { return e.Event == "log-slow" }) {
 		events.Events = slices.DeleteFunc(events.Events, func(e control.Event) bool {
 			return slices.Contains([]string{"log-slow", "log-fast", "primary"}, e.Event)
 		})

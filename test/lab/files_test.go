@@ -18,7 +18,6 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
-	"trinas/test/need"
 )
 
 // Goal: imports, exports and benchmarks survive a change of the primary, and leave nothing behind
@@ -27,12 +26,7 @@ import (
 func TestFiles_Failures(t *testing.T) {
 	t.Parallel()
 	u := newPlay(t, 4*time.Minute, Options{Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
-	for _, n := range u.lab.Nodes {
-		if err := unix.Mount("tmpfs", n.DataDir(), "tmpfs", 0, "size=640m"); err != nil {
-			need.Unavailable(t, "this machine cannot mount a tmpfs: %v", err)
-		}
-		defer func() { _ = unix.Unmount(n.DataDir(), unix.MNT_DETACH) }() // it goes with the last process
-	}
+	u.mountTmpfs("size=640m")
 	u.formWithVolume()
 	content := make([]byte, 16<<20)
 	rand.Read(content)

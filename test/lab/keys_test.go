@@ -135,13 +135,6 @@ func (u *play) logs(n *Node) string {
 	return string(b)
 }
 
-// hadSlowLog reports whether a node has found its log slow. It then hands over its primaries. That
-// can happen in any test, because all of them share one disk.
-func (u *play) hadSlowLog() bool {
-	u.t.Helper()
-	return slices.ContainsFunc(u.lab.Nodes, func(n *Node) bool { return strings.Contains(u.logs(n), " event=log-slow ") })
-}
-
 // Goal: a cluster of the first release that was made while all clocks were 30 days ahead starts after their correction, and one whose certificates have
 // ended starts and renews them. Method: real agents. The first release's, which refuse, show that the dates are what they seem.
 func TestKeys_WrongDates(t *testing.T) {
@@ -183,6 +176,7 @@ func TestKeys_Stolen(t *testing.T) {
 	t.Parallel()
 	old, now := programAt(t, firstRelease), currentProgram(t)
 	u := newPlay(t, 5*time.Minute, Options{Nodes: 4})
+	u.keepPrimariesInPlace()
 	ctx, l := u.ctx, u.lab
 	all, thief := l.Nodes, l.Nodes[3]
 	l.Nodes = all[:3]
@@ -238,7 +232,7 @@ func TestKeys_Stolen(t *testing.T) {
 	after, err := l.Nodes[0].Volume(ctx, "v")
 	u.must(err)
 	t.Logf("the longest of %d writes took %s", w.Acknowledged(), w.Longest())
-	if after.Term != before.Term && !u.hadSlowLog() {
+	if after.Term != before.Term {
 		t.Errorf("the volume had another primary meanwhile: term %d after %d", after.Term, before.Term)
 	}
 

@@ -349,7 +349,7 @@ func (n *Node) Await(ctx context.Context, what string, holds func(context.Contex
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("node %s: waiting for %s: %w; last answer: %w", n.Name, what, ctx.Err(), err)
+			return errors.Join(fmt.Errorf("node %s: waiting for %s: %w", n.Name, what, ctx.Err()), err)
 		case <-n.ended():
 			return fmt.Errorf("node %s: waiting for %s: the agent has ended; see %s", n.Name, what, n.LogFile())
 		case <-tick.C:

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"trinas/replica"
 	"trinas/test/need"
 )
@@ -55,6 +57,24 @@ func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 		_ = l.Remove()
 	})
 	return &play{t: t, ctx: ctx, lab: l}
+}
+
+// mountTmpfs gives each node's data directory a tmpfs with these mount options.
+func (u *play) mountTmpfs(options string) {
+	u.t.Helper()
+	for _, n := range u.lab.Nodes {
+		if err := unix.Mount("tmpfs", n.DataDir(), "tmpfs", 0, options); err != nil {
+			need.Unavailable(u.t, "this machine cannot mount a tmpfs: %v", err)
+		}
+		u.t.Cleanup(func() { _ = unix.Unmount(n.DataDir(), unix.MNT_DETACH) }) // it goes with the last process
+	}
+}
+
+// keepPrimariesInPlace takes the nodes off the disk that all tests share. When that is busy, a node rightly
+// rates its log as slow and hands its primaries over, which a test of one particular primary does not expect.
+func (u *play) keepPrimariesInPlace() {
+	u.t.Helper()
+	u.mountTmpfs("size=16g")
 }
 
 func (u *play) must(err error) {

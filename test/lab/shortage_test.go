@@ -16,7 +16,6 @@ import (
 	nfs "github.com/willscott/go-nfs"
 
 	"trinas/nfsgw/nfs3"
-	"trinas/test/need"
 )
 
 // Goal: a volume that was made on the only node gets its copies when others join. One node's full disk holds up nobody: the node says so, and catches up
@@ -25,12 +24,7 @@ func TestShortages(t *testing.T) {
 	t.Parallel()
 	u := newPlay(t, 4*time.Minute, Options{Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
 	ctx, l := u.ctx, u.lab
-	for _, n := range l.Nodes {
-		if err := unix.Mount("tmpfs", n.DataDir(), "tmpfs", 0, "size=1g,nr_inodes=20000"); err != nil {
-			need.Unavailable(t, "this machine cannot mount a tmpfs: %v", err)
-		}
-		defer func() { _ = unix.Unmount(n.DataDir(), unix.MNT_DETACH) }() // it goes with the last process
-	}
+	u.mountTmpfs("size=1g,nr_inodes=20000")
 	n1, n3 := l.Nodes[0], l.Nodes[2]
 
 	for _, n := range l.Nodes {

@@ -64,7 +64,7 @@ func TestCommands_RightAfterAWitnessHasArrived(t *testing.T) {
 }
 
 // Goal: a command that has taken effect succeeds, although its answer was lost and it was sent again to the next primary.
-// Method: the cluster's primary restarts at each moment of the command's way.
+// Method: the cluster's primary restarts at various times while the command is in flight.
 func TestCommands_AnswerLost(t *testing.T) {
 	t.Parallel()
 	const delay = 10 * time.Millisecond

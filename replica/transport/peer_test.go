@@ -208,7 +208,7 @@ func TestLossHandler(t *testing.T) {
 	one.seen.awaitEvents(t, "up 2", "lost 2, refused false: bulk lane: connection timed out", "up 2")
 }
 
-// Goal: an outage fills no journal, even if its dials fail with changing errors. The next outage is logged again.
+// Goal: an outage does not flood the journal, even if its dials fail with changing errors. The next outage is logged again.
 func TestPeer_LogsEachCauseOnce(t *testing.T) {
 	var out strings.Builder
 	p := &peer{ctx: t.Context(), log: slog.New(slog.NewTextHandler(&out, nil))}

@@ -169,7 +169,7 @@ func TestKeys_WrongDates(t *testing.T) {
 	u.awaitKeys(l.Nodes[1], 3)
 }
 
-// Goal: the cluster's keys are renewed while it is in use and one node is off, which then returns by itself. A removed node, with its copy of the
+// Goal: the cluster's keys are renewed while it is in use and one node is off, which then rejoins automatically. A removed node, with its copy of the
 // former keys, is admitted neither as itself nor as another node. A node of the first release prevents the renewal, and a removal that needs its
 // vote, and is named. Method: real agents.
 func TestKeys_Stolen(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
@@ -16,15 +15,13 @@ import (
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/local"
+	"trinas/replica/internal/placement"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/volume"
 )
 
 // This file gives a diskless node a new disk in place of its old one.
-
-// primaryWait is how long PrepareNewDisk waits for the volumes' primaries. It covers several elections.
-const primaryWait = 10 * time.Second
 
 // PrepareNewDisk gives a diskless node an unused data directory in place of the lost one. Close the
 // node then, and Open that directory. The node starts there as one that has lost all its state: it
@@ -106,7 +103,7 @@ func (n *Node) checkOtherCopies(ctx context.Context, s *cluster.State, volumes [
 			return n.refuseOnlyReplica(&v)
 		}
 	}
-	asking, cancel := context.WithTimeout(ctx, primaryWait)
+	asking, cancel := context.WithTimeout(ctx, placement.FailoverWait)
 	defer cancel()
 	doubtful := make([]string, len(volumes))
 	var all sync.WaitGroup
@@ -142,7 +139,7 @@ func (n *Node) refuseOnlyReplica(v *cluster.Volume) error {
 func (n *Node) awaitOtherPrimary(ctx context.Context, s *cluster.State, v *cluster.Volume) bool {
 	others := quorum.Without(s.DataNodes(slices.Concat(v.Replicas, v.Leaving)), n.id)
 	for try := 0; len(others) > 0; try++ {
-		calling, cancel := context.WithTimeout(ctx, primaryWait/10) // a frozen node leaves time for the others
+		calling, cancel := context.WithTimeout(ctx, placement.FailoverWait/10) // a frozen node leaves time for the others
 		leads := group.IsConfirmedLeader(calling, n.net, others[try%len(others)], uint64(v.ID))
 		if cancel(); leads || n.env.Pause(ctx, try) != nil {
 			return leads

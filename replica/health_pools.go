@@ -51,7 +51,13 @@ func (n *Node) peerRequestTime(ctx context.Context, poolName string) (longest ti
 // newDiskCheck returns a function that refuses a new disk that is too small for the replicas of a pool. Only
 // that function touches the disk.
 func (n *Node) newDiskCheck(ctx context.Context, poolName string) func(disk.FS) error {
-	st := n.Status(ctx)
+	var inPool []volume.ID
+	for _, v := range n.assignedVolumes() {
+		if pool.Of(&v) == poolName {
+			inPool = append(inPool, v.ID)
+		}
+	}
+	st := n.status(n.placement.GatherAfterFailover(ctx, inPool...))
 	return func(fsys disk.FS) error {
 		ps, err := n.newDiskStatus(poolName, fsys)
 		if err != nil {

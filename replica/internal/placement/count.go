@@ -47,7 +47,7 @@ func (p *Planner) SetReplicas(ctx context.Context, name string, count int) error
 		return err
 	}
 	replicas := s.DataNodes(v.Replicas)
-	switch reports := p.Peers.Gather(ctx); {
+	switch reports := p.GatherAfterFailover(ctx, v.ID); {
 	case len(v.Leaving) > 0:
 		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(p.Cluster.NodeNames(v.Leaving), ", "))
 	case v.IsRebuilding():
@@ -60,7 +60,7 @@ func (p *Planner) SetReplicas(ctx context.Context, name string, count int) error
 		}
 	case count < len(replicas):
 		if replicas = s.DataNodes(p.upToDate(v, reports)); len(replicas) < count {
-			return fmt.Errorf("volume %q has %d replicas that are UpToDate, and %d are to stay: bring the others up first (trinas status)", name, len(replicas), count)
+			return fmt.Errorf("volume %q has %d replicas that are UpToDate, and %d are to stay: %s", name, len(replicas), count, status.NextUpToDate)
 		}
 	}
 	if replicas = replicas[:count]; count == witnessed {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/peers"
@@ -21,7 +22,7 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 	if err != nil {
 		return err
 	}
-	reports := p.Peers.GatherOnce(ctx)
+	reports := sync.OnceValue(func() map[uint64]status.Report { return p.GatherAfterFailover(ctx, v.ID) })
 	source, target := s.NodeNamed(from), s.NodeNamed(to)
 	switch {
 	case source == nil:
@@ -93,11 +94,17 @@ func (p *Planner) RemoveNode(ctx context.Context, name string) error {
 	if err := p.Peers.RequireSafeRemoval(ctx, m); err != nil {
 		return err
 	}
-	p.Peers.Gather(ctx) // to learn the nodes' pools
+	var moving []volume.ID
+	for _, v := range s.Volumes {
+		if slices.Contains(v.Replicas, m.ID) {
+			moving = append(moving, v.ID)
+		}
+	}
+	p.GatherAfterFailover(ctx, moving...) // to learn their sizes, and the nodes' pools
 	var stuck []string
 	orPool := ""
-	for i := range s.Volumes {
-		if v := &s.Volumes[i]; slices.Contains(v.Replicas, m.ID) && len(p.candidates(s, v, m.ID)) == 0 {
+	for _, id := range moving {
+		if v := s.VolumeByID(id); len(p.candidates(s, v, m.ID)) == 0 {
 			stuck, orPool = append(stuck, v.Name), cmp.Or(orPool, needsPool(v))
 		}
 	}

@@ -74,6 +74,7 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 	if err != nil || pool.Of(v) == poolName {
 		return err
 	}
+	p.GatherAfterFailover(ctx, v.ID) // to learn its size
 	p.Peers.GatherPatiently(ctx)
 	moving := slices.DeleteFunc(s.DataNodes(v.Replicas), func(id uint64) bool {
 		return p.poolOn(id, v) == poolName && (p.canStore(id) || poolName == pool.Default) // this cancels a move

@@ -15,7 +15,7 @@ import (
 // CheckRebuild returns an error if a rebuild would lose the last good copy, or is impossible.
 func (p *Planner) CheckRebuild(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
 	here := slices.Contains(v.Replicas, p.Self)
-	st := p.Status(p.Peers.Gather(ctx))
+	st := p.Status(p.GatherAfterFailover(ctx, v.ID))
 	i := slices.IndexFunc(st.Volumes, func(s status.VolumeStatus) bool { return s.ID == v.ID })
 	if i < 0 {
 		return fmt.Errorf("volume %q: %w (see trinas volume list)", v.Name, catalog.ErrNoVolume)

@@ -166,6 +166,21 @@ func (t tally) explain() string {
 	return strings.Join(parts, ", and ")
 }
 
+// IsFailingOver reports whether a volume lacks a majority that is known to have every write, but can soon have
+// one: enough of its voters are reachable, and have neither failed nor need a resync.
+func IsFailingOver(st *Status, id volume.ID) bool {
+	v := st.volume(id)
+	ready := slices.DeleteFunc(v.voters.All(), func(id uint64) bool {
+		n := st.nodeByID(id)
+		r := v.replicaOn(n.Name)
+		return !n.Connected || n.Diskless != "" || r.State == Failed || r.Resync != nil
+	})
+	return v.voters.HasMajority(ready) && !v.voters.HasMajority(st.tally(v).current)
+}
+
+// NextUpToDate is the next step after a refusal because too few replicas are UpToDate.
+const NextUpToDate = "start the nodes that are down, and wait until trinas status shows their replicas UpToDate"
+
 // CheckRebuild returns an error unless a majority of a volume's voters has every write without the
 // replica on node.
 func CheckRebuild(st *Status, v *VolumeStatus, node uint64) error {
@@ -174,5 +189,5 @@ func CheckRebuild(st *Status, v *VolumeStatus, node uint64) error {
 		return nil
 	}
 	return fmt.Errorf("volume %q would be left without a majority that has everything: %d of its other replicas are UpToDate (%s), and %d are needed; "+
-		"bring the others up first (trinas status)", v.Name, len(t.current), cmp.Or(strings.Join(st.namesOf(t.current), ", "), "none"), quorum.Majority(len(t.voters.All())))
+		NextUpToDate, v.Name, len(t.current), cmp.Or(strings.Join(st.namesOf(t.current), ", "), "none"), quorum.Majority(len(t.voters.All())))
 }

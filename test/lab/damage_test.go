@@ -82,7 +82,6 @@ func TestDamage_UnderOlderRelease(t *testing.T) {
 	t.Parallel()
 	old, now := programAt(t, release030), currentProgram(t)
 	u := newPlay(t, 6*time.Minute, Options{Binary: old, Config: SmallLogConfig + quickCheckpoints})
-	u.keepPrimariesInPlace()
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))
 	u.must(l.CreateVolume(ctx, "v"))

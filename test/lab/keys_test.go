@@ -176,7 +176,6 @@ func TestKeys_Stolen(t *testing.T) {
 	t.Parallel()
 	old, now := programAt(t, firstRelease), currentProgram(t)
 	u := newPlay(t, 5*time.Minute, Options{Nodes: 4})
-	u.keepPrimariesInPlace()
 	ctx, l := u.ctx, u.lab
 	all, thief := l.Nodes, l.Nodes[3]
 	l.Nodes = all[:3]

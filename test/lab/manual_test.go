@@ -145,7 +145,7 @@ func (r *manualReader) trinas(n *Node, command, want string) {
 // that they show, and keeps the data. Method: real agents. One cluster goes through all pages.
 func TestManual(t *testing.T) {
 	t.Parallel()
-	r := &manualReader{play: newPlay(t, 3*time.Minute, Options{Dir: emptyDisk(t), Nodes: 4, StateDir: true})}
+	r := &manualReader{play: newPlay(t, 3*time.Minute, Options{Nodes: 4, StateDir: true})}
 	n1, n2, n3 := r.lab.Nodes[0], r.lab.Nodes[1], r.lab.Nodes[2]
 	install := readManual(t, "installation.md")
 	witness := slices.IndexFunc(install, func(s manualStep) bool { return s.heading == "Two nodes and a witness" })

@@ -38,6 +38,7 @@ func newPlay(t *testing.T, limit time.Duration, opt Options) *play {
 	if opt.Binary == "" { // before the clock runs: a first build takes minutes on a busy machine
 		opt.Binary = currentProgram(t)
 	}
+	opt.Dir = ownDisk(t)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	t.Cleanup(cancel)
 	opt.Nodes, opt.Name = max(opt.Nodes, 3), fmt.Sprintf("lab%d-", labsOpened.Add(1))
@@ -68,13 +69,6 @@ func (u *play) mountTmpfs(options string) {
 		}
 		u.t.Cleanup(func() { _ = unix.Unmount(n.DataDir(), unix.MNT_DETACH) }) // it goes with the last process
 	}
-}
-
-// keepPrimariesInPlace takes the nodes off the disk that all tests share. When that is busy, a node rightly
-// rates its log as slow and hands its primaries over, which a test of one particular primary does not expect.
-func (u *play) keepPrimariesInPlace() {
-	u.t.Helper()
-	u.mountTmpfs("size=16g")
 }
 
 func (u *play) must(err error) {

@@ -35,7 +35,7 @@ func TestDowngrade_Pools(t *testing.T) {
 	t.Parallel()
 	old := programAt(t, release040)
 	disks := memoryDir(t)
-	u := newPlay(t, 3*time.Minute, Options{Dir: emptyDisk(t), Config: poolsConfig})
+	u := newPlay(t, 3*time.Minute, Options{Config: poolsConfig})
 	ctx, l, first := u.ctx, u.lab, u.lab.Nodes[0]
 	poolOf := func(n *Node) string { return filepath.Join(disks, n.Name, "hdd") }
 	if archive := os.Getenv("RECORD_POOLS"); archive != "" {

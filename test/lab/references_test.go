@@ -14,7 +14,6 @@ func TestReferences_BesideOlderRelease(t *testing.T) {
 	t.Parallel()
 	old := programAt(t, release050)
 	u := newPlay(t, 3*time.Minute, Options{Nodes: 3, Config: unlimitedVerify})
-	u.keepPrimariesInPlace()
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n3.binary = old
 	u.must(u.lab.Form(u.ctx))

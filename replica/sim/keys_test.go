@@ -282,6 +282,17 @@ func TestCluster_KeysNotRenewed(t *testing.T) {
 	})
 }
 
+// Goal: a member that is slow to answer does not prevent a renewal. Method: a witness with a round trip of 0.4 s.
+func TestCluster_KeysRenewedBesideSlowNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 406, 2)
+		c.addWitness(200 * time.Millisecond)
+		c.must(c.Node(1).RenewKeys(t.Context()))
+		c.wait("the witness's new certificate", func() bool { return c.Node(1).Keys(t.Context()).Nodes[2].Renewed })
+	})
+}
+
 // Goal: the node whose clock is wrong is named, by how much, by all nodes; of two it is the other one.
 func TestCluster_ClockWrong(t *testing.T) {
 	t.Parallel()

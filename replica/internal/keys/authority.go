@@ -45,7 +45,7 @@ func (k *Store) Renew(ctx context.Context) error {
 // change of CA. A node that has reported its key runs a version that supports it. A node that is
 // down is assumed to run the first release unless some node has learned its key.
 func (k *Store) allKeys(ctx context.Context) (map[uint64]string, error) {
-	reports := k.Peers.Gather(ctx)
+	reports := k.Peers.GatherPatiently(ctx)
 	s, own := k.Cluster.State(), k.own.Load()
 	keys := k.known(own, &s)
 	for _, m := range s.Nodes {
@@ -97,7 +97,7 @@ type NodeKeys struct {
 
 // Progress queries the other nodes and returns the certificate status of every member.
 func (k *Store) Progress(ctx context.Context) Keys {
-	reports := k.Peers.Gather(ctx)
+	reports := k.Peers.GatherPatiently(ctx)
 	var own status.Report
 	k.Report(&own)
 	reports[k.Self] = own

@@ -132,13 +132,17 @@ func awayText(keys replica.Keys) string {
 	return fmt.Sprintf("These nodes get their certificates automatically when they are back: %s.\n", strings.Join(away, ", "))
 }
 
+// removedWithValidKeys is the status of a node remove that could not renew the keys afterwards.
+const removedWithValidKeys = exitStatus(2)
+
 // renewAfterRemoval invalidates a removed node's copy of the keys. A failure does not undo the removal.
-func (c *cli) renewAfterRemoval(ctx context.Context, node string) {
+func (c *cli) renewAfterRemoval(ctx context.Context, node string) error {
 	if _, err := c.renewKeys(ctx, c.client()); err != nil {
-		_ = c.errOut.Printf("%s has a copy of the cluster's keys, which are still valid: %v. If it leaves your hands: trinas keys renew\n", node, err)
-		return
+		_ = c.errOut.Printf("%s has a copy of the cluster's keys, which are still valid: %v. To revoke them, run trinas keys renew.\n", node, err)
+		return removedWithValidKeys
 	}
-	if !c.json {
-		_ = c.out.Printf("The cluster has new keys: the copy on %s is no longer valid.\n", node)
+	if c.json {
+		return nil
 	}
+	return c.out.Printf("The cluster has new keys: the copy on %s is no longer valid.\n", node)
 }

@@ -1,10 +1,14 @@
 package cli
 
 import (
+	"encoding/json"
+	"errors"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
+	"trinas/agent/control"
 	"trinas/replica"
 )
 
@@ -35,5 +39,20 @@ The cluster's keys are valid until 2056-12-01 (SHA-256 ab12).
 	st.Nodes[1].ClockAhead = -30 * 24 * time.Hour
 	if got := statusText(st); !strings.Contains(got, "\nThe clock of pve2 is 30 days behind: set it right there (timedatectl; chronyc tracking).\n") {
 		t.Errorf("status: %s", got)
+	}
+}
+
+// Goal: a removal whose key renewal fails is reported as done, but does not exit with 0.
+func TestNodeRemove_KeysNotRenewed(t *testing.T) {
+	socket := standIn(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/keys/renew" {
+			http.Error(w, `{"error":"node n2 does not answer"}`, http.StatusConflict)
+			return
+		}
+		_ = json.NewEncoder(w).Encode(control.Status{Status: &replica.Status{}})
+	})
+	out, err := runCLI(t, "node", "remove", "n4", "--socket", socket)
+	if !errors.Is(err, removedWithValidKeys) || out != "Node n4 is not in the cluster any more.\n" {
+		t.Errorf("%q, %v", out, err)
 	}
 }

@@ -108,8 +108,8 @@ func (c *cli) nodeRemove() *cobra.Command {
 		Long: `Moves the replicas of NODE to other nodes and removes it from the cluster. NODE may be dead: its
 replicas are then rebuilt from the others.
 
-The cluster's keys are renewed afterwards, because NODE has a copy of them. With --wait=false, run
-"trinas keys renew" yourself once NODE has left.
+The cluster's keys are renewed afterwards, because NODE has a copy of them. If only that fails, the
+exit status is 2. With --wait=false, run "trinas keys renew" yourself once NODE has left.
 
 NODE keeps its data directory. Run "trinas wipe" there to delete it.`,
 		Example:           `  trinas node remove n3`,
@@ -126,10 +126,10 @@ NODE keeps its data directory. Run "trinas wipe" there to delete it.`,
 					}
 					return true, ""
 				})
-			if err == nil && wait {
-				c.renewAfterRemoval(cmd.Context(), args[0])
+			if err != nil || !wait {
+				return err
 			}
-			return err
+			return c.renewAfterRemoval(cmd.Context(), args[0])
 		},
 	}
 	cmd.Flags().BoolVar(&wait, "wait", true, "wait for the end, and show progress")

@@ -40,17 +40,17 @@ func (n *Node) check(ctx context.Context) []byte {
 	return out
 }
 
-// connected waits until each node is connected with every other one at its address, and there is nothing to say about that.
+// connected waits until each node knows that all have joined, and is connected with them at their addresses.
 func (u *play) connected() {
 	u.t.Helper()
 	for _, n := range u.lab.Nodes {
 		u.must(n.Await(u.ctx, "all nodes at their addresses", func(ctx context.Context) (bool, error) {
 			st, err := n.Status(ctx)
-			if err != nil || st.Status == nil {
+			if err != nil || st.Status == nil || len(st.Nodes) < len(u.lab.Nodes) {
 				return false, err
 			}
 			for i, other := range st.Nodes {
-				if !other.Connected || other.AddressTrouble != "" || other.Address != u.lab.Nodes[i].Addr+":7370" {
+				if !other.Connected || other.Joining || other.AddressTrouble != "" || other.Address != u.lab.Nodes[i].Addr+":7370" {
 					return false, fmt.Errorf("%+v", other)
 				}
 			}

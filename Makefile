@@ -15,8 +15,8 @@ VERSION := $(shell packaging/version.sh)
 # Where make install puts trinas. packaging/install.sh and release.sh explain their variables.
 PREFIX ?= /usr/local
 
-# The commits of releases 0.2.0 to 0.5.0, whose exported Go names must keep working.
-RELEASES = daec1dc 7c4ed1d 53e7152a 61f7647d
+# The commits of releases 0.2.0 to 0.6.0, whose exported Go names must keep working.
+RELEASES = daec1dc 7c4ed1d 53e7152a 61f7647d 6617545f
 
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
@@ -317,8 +317,8 @@ boot: build/boot deb ## apt install, set-up, upgrade, removal on three booted De
 boot-power: build/boot
 	build/boot -older build/deb/trinas_$(VERSION)_$(ARCH).deb -newer build/deb/trinas_$(VERSION)+boot1_$(ARCH).deb -parts set-up,power
 
-# The commit of release 0.5.0 is still UNRELEASED in its changelog. Without git, its package has this name.
-PREVIOUS_RELEASE_DEB = build/61f7647d/build/deb/trinas_0.5.0~dev_$(ARCH).deb
+# The commit of release 0.6.0 is still UNRELEASED in its changelog. Without git, its package has this name.
+PREVIOUS_RELEASE_DEB = build/6617545f/build/deb/trinas_0.6.0~dev_$(ARCH).deb
 
 boot-previous: build/boot $(PREVIOUS_RELEASE_DEB)
 	build/boot -older $(PREVIOUS_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'set-up,previous release'

@@ -14,7 +14,8 @@ import (
 
 // This file prepares a node for an older release. That release replays only the log after the last
 // checkpoint. So the node first stops newer operations (peers/hold.go), and then takes a checkpoint
-// that covers those in its log. Its replicas also change back to CRC checksums (local/checksums.go).
+// that covers those in its log. For a release up to 0.5.0, its replicas also change back to CRC checksums
+// (local/checksums.go).
 
 // olderRelease lists the newest formats that a release can read (DESIGN.md, Formats and releases).
 type olderRelease struct {
@@ -24,12 +25,14 @@ type olderRelease struct {
 
 func (r olderRelease) knowsPools() bool     { return r.identity >= datadir.PoolsFormat }
 func (r olderRelease) knowsBadBlocks() bool { return r.ops >= volume.BadBlocksOp }
+func (r olderRelease) knowsXXH3() bool      { return r.checkpoint > newestCRCCheckpoint }
 
 // newestCRCCheckpoint is the last format of checkpoints without XXH3 checksums (Volume.CheckpointFormat).
 const newestCRCCheckpoint = 4
 
 // olderReleases is ordered from the newest to the oldest.
 var olderReleases = []olderRelease{
+	{name: "0.6.0", ops: volume.BadBlocksOp, checkpoint: 8, cluster: 5, identity: 4},
 	{name: "0.5.0", ops: volume.BadBlocksOp, checkpoint: 4, cluster: 5, identity: 4},
 	{name: "0.4.0", ops: volume.LocalMergeOp, checkpoint: 4, cluster: 5, identity: 3},
 	{name: "0.3.0", ops: volume.TrashOp, checkpoint: 4, cluster: 5, identity: 3},
@@ -118,7 +121,7 @@ func featureOfClusterState(s *cluster.State) string {
 
 // advanceDowngrade takes the next step towards a log that the release can replay.
 func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
-	if n.peers.HoldOps(to.ops) {
+	if n.peers.HoldOps(to.ops, to.knowsXXH3()) {
 		n.log.Info("this node is being prepared for a downgrade, and its volumes use no newer operations until it restarts",
 			"event", "downgrade-begun", "release", to.name)
 		n.supervisor.ResetCheckpointRound()
@@ -142,7 +145,9 @@ func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 			if obstacle := checkpointObstacle(g.Volume, to); obstacle != "" {
 				d.Obstacles = append(d.Obstacles, title+": "+obstacle)
 			}
-			n.awaitChecksums(g, &d)
+			if !to.knowsXXH3() {
+				n.awaitChecksums(g, &d)
+			}
 			if !to.knowsBadBlocks() && len(g.Volume.BadExtents()) > 0 {
 				d.Warnings = append(d.Warnings, fmt.Sprintf("%s has bad blocks. Release %s does not report them, and stops a resync or a merge at one. "+
 					"trinas verify lists them", title, to.name))

@@ -23,12 +23,18 @@ func TestHoldOps(t *testing.T) {
 			return r
 		}
 		table.Gather(t.Context())
-		table.HoldOps(volume.LocalMergeOp)
+		if table.HoldOps(volume.BadBlocksOp, true); !table.Supports(peers.XXH3) {
+			t.Error("the hold stops the checksums that it allows")
+		}
+		if !table.HoldOps(volume.BadBlocksOp, false) || table.HoldOps(volume.BadBlocksOp, true) || table.Supports(peers.XXH3) {
+			t.Error("the stricter hold of checksums does not apply")
+		}
+		table.HoldOps(volume.LocalMergeOp, false)
 		parttest.WantError(t, table.RequireKnownSupport(t.Context(), id, peers.BadBlockMarks), "node n1 is of an older version")
 		if !table.AllSupport(id, peers.LocalMerges) {
 			t.Error("the hold stops an operation that it allows")
 		}
-		if !table.HoldOps(volume.TrashOp) || table.HoldOps(volume.LocalMergeOp) || table.AllSupport(id, peers.LocalMergeOps) {
+		if !table.HoldOps(volume.TrashOp, false) || table.HoldOps(volume.LocalMergeOp, false) || table.AllSupport(id, peers.LocalMergeOps) {
 			t.Error("the stricter hold does not apply")
 		}
 		fetch(2)

@@ -24,6 +24,7 @@ func releases() []release {
 		{"0.3.0", "7c4ed1d", "release030", nil},
 		{"0.4.0", "53e7152a", "release040", nil},
 		{"0.5.0", "61f7647d", "release050", nil},
+		{"0.6.0", "6617545f", "release060", nil},
 	}
 }
 

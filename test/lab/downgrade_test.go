@@ -77,10 +77,10 @@ func TestDowngrade_Rolling(t *testing.T) {
 
 // Goal: nodes go back to release 0.5.0 one by one, after their checksums have changed to XXH3. That release
 // then finds no damage, and resyncs work in both directions between the kinds of checksum. It refuses a
-// replica that was not prepared. Method: real agents.
+// replica that was not prepared. Release 0.6.0 needs no conversion. Method: real agents.
 func TestDowngrade_Checksums(t *testing.T) {
 	t.Parallel()
-	old, current := programAt(t, release050), currentProgram(t)
+	old, previous, current := programAt(t, release050), programAt(t, release060), currentProgram(t)
 	u := newPlay(t, 4*time.Minute, Options{Binary: current, Config: SmallLogConfig})
 	ctx, l := u.ctx, u.lab
 	u.must(l.Form(ctx))
@@ -91,6 +91,16 @@ func TestDowngrade_Checksums(t *testing.T) {
 	u.writeThroughAll()
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	u.writeImage(n1, "image", 16)
+
+	u.says(n3, 0, "This node is ready for release 0.6.0", prepareDowngrade(n3, "0.6.0")...)
+	if format := u.checkpointFormat(n3); format <= 4 {
+		t.Errorf("the checksums were converted for release 0.6.0: the checkpoint has format %d", format)
+	}
+	u.restartAs(n3, previous)
+	u.allUpToDate()
+	u.says(n1, 0, "All replicas are the same", "verify", "v")
+	u.restartAs(n3, current)
+	u.allUpToDate()
 
 	u.must(n3.Shutdown(ctx))
 	if out, err := exec.CommandContext(ctx, old, "rescue", "copy", n3.DataDir(), "v", t.TempDir()).CombinedOutput(); err == nil {

@@ -53,6 +53,10 @@ func TestStoredSites(t *testing.T) {
 		old := programAt(t, release050)
 		upgradeSites(t, release050).downgradeFarSite(old)
 	})
+	t.Run("0.6.0", func(t *testing.T) {
+		t.Parallel()
+		upgradeSites(t, release060)
+	})
 }
 
 func upgradeSites(t *testing.T, release string) *play {

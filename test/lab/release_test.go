@@ -36,6 +36,7 @@ const (
 	release030   = "7c4ed1d"
 	release040   = "53e7152a"
 	release050   = "61f7647d"
+	release060   = "6617545f"
 )
 
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes

@@ -41,8 +41,8 @@ is ready, or names what prevents the downgrade. It changes no configuration and 
 
 The node's volumes stop using operations that RELEASE does not know, and the node writes a
 checkpoint of each volume. The command also checks the configuration file and the stored formats.
-Converting the block checksums reads all data of this node. The command waits for five minutes, and
-the agent continues after that: repeat the command until the node is ready.
+For 0.5.0 or older it converts the block checksums, which reads all data of this node. The command
+waits for five minutes, and the agent continues after that: repeat it until the node is ready.
 The preparation lasts until the agent restarts. So a restart cancels it.
 
 The package runs this command before a downgrade, and refuses that unless the node is ready.

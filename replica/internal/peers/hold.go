@@ -21,15 +21,15 @@ type hold struct {
 	fetches map[uint64]int // by node: the reports that it has fetched during the hold
 }
 
-// HoldOps makes this node announce no operations above a version, and no XXH3 checksums, until EndHold or
-// its next start. A stricter hold stays. It reports whether a new hold has begun.
-func (t *Table) HoldOps(version int) (begun bool) {
+// HoldOps makes this node announce no operations above a version, and XXH3 checksums only if xxh3 is set,
+// until EndHold or its next start. A stricter hold stays. It reports whether a new hold has begun.
+func (t *Table) HoldOps(version int, xxh3 bool) (begun bool) {
 	h := &hold{fetches: map[uint64]int{}}
 	AnnounceFeatures(&h.features)
-	h.features.Ops, h.features.XXH3 = version, false
+	h.features.Ops, h.features.XXH3 = version, xxh3
 	for {
 		old := t.hold.Load()
-		if old != nil && old.features.Ops <= version {
+		if old != nil && old.features.Ops <= version && (xxh3 || !old.features.XXH3) {
 			return false
 		}
 		if t.hold.CompareAndSwap(old, h) {

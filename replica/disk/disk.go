@@ -64,6 +64,9 @@ type FS interface {
 
 // File is an open file. Offsets and lengths are in bytes. ReadAt past the end returns io.EOF, as io.ReaderAt
 // requires, and holes read as zeros. It is safe for concurrent use.
+//
+// On ZFS, a write may first sync the file (zfsfile.go). If a file is open twice, a range that is punched or
+// truncated through one File must be synced before it is written through the other.
 type File interface {
 	io.ReaderAt
 	io.WriterAt

@@ -225,9 +225,9 @@ func TestFile_WriteSync(t *testing.T) {
 // The way that a file system without O_DIRECT takes (tmpfs of older kernels, some network disks).
 func TestFile_WriteSyncWithoutDirect(t *testing.T) {
 	f := create(t, OS(t.TempDir()), "f")
-	f.(*osFile).synced.refused = true
+	unwrap(f).(*osFile).synced.refused = true
 	check(t, f.WriteSync(aligned(BlockBytes, 'a'), 0))
-	if !bytes.Equal(content(t, f), fill(BlockBytes, 'a')) || f.(*osFile).synced.file != nil {
+	if !bytes.Equal(content(t, f), fill(BlockBytes, 'a')) || unwrap(f).(*osFile).synced.file != nil {
 		t.Fatal("not written by the buffered way")
 	}
 }
@@ -262,9 +262,9 @@ func TestFile_WriteDirect(t *testing.T) {
 	})
 	t.Run("no O_DIRECT", func(t *testing.T) {
 		f := create(t, OS(t.TempDir()), "f")
-		f.(*osFile).plain.refused = true
+		unwrap(f).(*osFile).plain.refused = true
 		check(t, f.WriteDirect(aligned(BlockBytes, 'a'), 0))
-		if !bytes.Equal(content(t, f), fill(BlockBytes, 'a')) || f.(*osFile).plain.file != nil {
+		if !bytes.Equal(content(t, f), fill(BlockBytes, 'a')) || unwrap(f).(*osFile).plain.file != nil {
 			t.Fatal("not written by the buffered way")
 		}
 	})

@@ -10,7 +10,7 @@ import (
 // NextData returns the first range [start, end) at or after off that is not a hole. start equals
 // end if only holes follow. Files that are not on the real disk are reported as having no holes.
 func NextData(f File, off int64) (start, end int64, err error) {
-	real, ok := f.(*osFile)
+	real, ok := unwrap(f).(*osFile)
 	if !ok {
 		info, err := f.Stat()
 		return off, max(off, info.SizeBytes), err

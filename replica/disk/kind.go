@@ -2,7 +2,8 @@ package disk
 
 import "golang.org/x/sys/unix"
 
-// kind is a file system's magic number (statfs(2)). This file has what differs between file systems.
+// kind is a file system's magic number (statfs(2)). This file and zfsfile.go have what differs between
+// file systems.
 type kind uint32
 
 const (

@@ -32,6 +32,7 @@ type Mem struct {
 
 	stall chan struct{} // closed when the stall ends; nil: the disk is not stalled
 
+	zfsReplay   bool
 	copyOnWrite bool
 	shared      map[*memBlock]bool // blocks that both a file and a snapshot hold
 	held        int64              // bytes of blocks that only snapshots hold
@@ -51,6 +52,7 @@ type node struct {
 	lost        map[int64]*memBlock // durable content of every block changed since; nil: a hole
 	unreadable  map[int64]bool      // blocks that cannot be read
 	rewritten   map[int64]bool      // blocks in lost whose durable content cannot be read
+	intents     *intentLog          // nil unless it was opened with SetZFSReplay
 	unlinked    bool                // no name leads to it: its blocks are not counted in used
 }
 
@@ -206,6 +208,7 @@ func (n *node) crash(m *Mem, survives func() bool) {
 		}
 	}
 	maps.DeleteFunc(n.unreadable, func(b int64, _ bool) bool { return b*BlockBytes >= n.size })
+	n.intents.replay(n)
 	n.zeroTail()
 	n.durableSize = n.size
 	clear(n.lost)

@@ -111,6 +111,7 @@ func (f *memFile) write(p []byte, off int64) error {
 		at += copy(f.m.writable(n, pos/BlockBytes)[pos%BlockBytes:], p[at:])
 	}
 	n.size = max(n.size, end)
+	n.intents.write(span{off, end})
 	return nil
 }
 
@@ -138,6 +139,7 @@ func (f *memFile) truncate(sizeBytes int64) {
 		}
 	}
 	n.size = sizeBytes
+	n.intents.free(span{sizeBytes, math.MaxInt64})
 }
 
 // PunchHole behaves as on ZFS: one that begins at the file's end truncates the file there, and so
@@ -161,6 +163,7 @@ func (f *memFile) PunchHole(off, length int64) error {
 			return syscall.EIO
 		}
 		f.m.repair(n, off, end)
+		n.intents.free(span{off, end})
 		for b := range n.blocks {
 			from, to := max(off, b*BlockBytes), min(end, (b+1)*BlockBytes)
 			switch {
@@ -235,6 +238,7 @@ func (f *memFile) sync() {
 	clear(f.node.lost)
 	clear(f.node.rewritten)
 	f.node.durableSize = f.node.size
+	f.node.intents.sync()
 }
 
 func (f *memFile) WriteSync(p []byte, off int64) error {
@@ -251,6 +255,7 @@ func (f *memFile) WriteSync(p []byte, off int64) error {
 			delete(f.node.rewritten, b)
 		}
 		f.node.durableSize = max(f.node.durableSize, off+length)
+		f.node.intents.sync()
 		return nil
 	})
 }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"io/fs"
 	"maps"
 	"math"
@@ -79,13 +80,14 @@ func (d *memFS) Open(name string, mode Mode) (File, error) {
 	if mode == Create {
 		op = "create"
 	}
-	var file *memFile
+	var file File
 	err := d.do(op, name, func(full string) error {
 		if d.m.handles > 0 && d.m.open >= d.m.handles {
 			return syscall.EMFILE
 		}
 		n, err := d.m.find(full)
-		if err == syscall.ENOENT && mode == Create {
+		created := err == syscall.ENOENT && mode == Create
+		if created {
 			n = newNode(false)
 			err = d.m.link(n, full)
 		}
@@ -99,6 +101,10 @@ func (d *memFS) Open(name string, mode Mode) (File, error) {
 		}
 		d.m.open++
 		file = &memFile{m: d.m, epoch: d.epoch, name: full, node: n, readOnly: mode == ReadOnly}
+		if d.m.zfsReplay && mode != ReadOnly {
+			n.intents = cmp.Or(n.intents, newIntentLog())
+			file = newZFSFile(file, created)
+		}
 		return nil
 	})
 	if err != nil {

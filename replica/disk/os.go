@@ -48,16 +48,27 @@ func (d osFS) Open(name string, mode Mode) (File, error) {
 	if err := checkName("open", name); err != nil {
 		return nil, err
 	}
-	flags := map[Mode]int{ReadOnly: os.O_RDONLY, ReadWrite: os.O_RDWR, Create: os.O_RDWR | os.O_CREATE}
+	flags := map[Mode]int{ReadOnly: os.O_RDONLY, ReadWrite: os.O_RDWR, Create: os.O_RDWR | os.O_CREATE | os.O_EXCL}
 	flag, ok := flags[mode]
 	if !ok {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
 	}
 	f, err := os.OpenFile(d.Path(name), flag, 0o600)
+	created := mode == Create && err == nil
+	if errors.Is(err, fs.ErrExist) {
+		f, err = os.OpenFile(d.Path(name), flag&^os.O_EXCL, 0o600)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return newOSFile(f)
+	file, err := newOSFile(f)
+	if err != nil {
+		return nil, err
+	}
+	if mode != ReadOnly && file.kind() == zfs {
+		return newZFSFile(file, created), nil
+	}
+	return file, nil
 }
 
 func (d osFS) Stat(name string) (Info, error) {

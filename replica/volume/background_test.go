@@ -31,6 +31,7 @@ func slowDisk(mem *disk.Mem, slow func(op, name string) bool) (count *atomic.Int
 // it is in memory.
 func backgroundRig(t *testing.T) (*rig, *disk.Mem, Attr) {
 	mem := disk.NewMem(1)
+	mem.SetZFSReplay(true)
 	r := newRig(t, mem.FS())
 	f := r.must(in(rootDir, Create, "disk"))
 	for num := range uint64(16) {
@@ -101,6 +102,43 @@ func TestBackground_WriteIntoPendingPunch(t *testing.T) {
 		}
 		sameObjects(t, mem.FS(), r.v)
 	})
+}
+
+// Goal: on ZFS, neither a guest's fstrim nor its writes into the discarded ranges cost a sync each, and
+// those writes survive a power cut. The punches may be pending or done by then.
+func TestBackground_TrimOnZFS(t *testing.T) {
+	for _, pause := range []time.Duration{0, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			r, mem, f := backgroundRig(t)
+			var syncs atomic.Int64
+			slowDisk(mem, func(op, _ string) bool {
+				if op == "sync" {
+					syncs.Add(1)
+				}
+				return op == "punch"
+			})
+			const ranges, stride = 128, 2 * PunchBytes
+			for i := range uint64(ranges) {
+				r.must(on(f, Write).data(i*stride+PunchBytes, []byte("in use")))
+				r.must(on(f, Deallocate).read(i*stride, PunchBytes))
+			}
+			time.Sleep(pause)
+			for i := uint64(ranges - 1); i > ranges*3/4; i-- {
+				r.must(on(f, Write).data(i*stride+512, bytes.Repeat([]byte("new!"), disk.BlockBytes)))
+			}
+			if syncs.Load() > 2 {
+				t.Errorf("with a pause of %v: %d syncs", pause, syncs.Load())
+			}
+			want := bytes.Clone(r.ask(on(f, Read).read(15*ExtentBytes, ExtentBytes)).Data)
+			r.checkpoint()
+			mem.Crash()
+			r.open(mem.FS(), Options{})
+			r.v.MarkConsistent(0)
+			if !bytes.Equal(r.ask(on(f, Read).read(15*ExtentBytes, ExtentBytes)).Data, want) {
+				t.Errorf("with a pause of %v: the power cut has changed the image", pause)
+			}
+		})
+	}
 }
 
 // Goal: a write of whole blocks reads no checksums, and those of its neighbours survive. For a

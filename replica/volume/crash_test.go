@@ -115,7 +115,8 @@ func (p *player) saw(op Op, r Result) {
 // before any operation on the disk, among them those of a checkpoint and of a replay; half of them are of the program
 // alone, so that nothing is lost, and nothing is durable that was not. Whatever a crash leaves, the log from the checkpoint on brings back the volume that never crashed, every
 // byte of it; and no entry is needed that a checkpoint said is not. Checksums that are known are their blocks'.
-// Every second seed has incremental checkpoints, and leaves the freeing of blocks to background steps.
+// Every second seed has incremental checkpoints, and leaves the freeing of blocks to background steps. Half of
+// the seeds are on ZFS.
 func TestCrash(t *testing.T) {
 	need.LongRun(t)
 	known := 0
@@ -130,7 +131,8 @@ func TestCrash(t *testing.T) {
 }
 
 func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
-	mem := disk.NewMem(seed)
+	mem, onZFS := disk.NewMem(seed), seed%4 >= 2
+	mem.SetZFSReplay(onZFS)
 	good := newRig(t, disk.NewMem(seed).FS()) // never crashes
 	play := newPlayer(seed)
 	if layers != nil {
@@ -182,7 +184,9 @@ func crashRun(t *testing.T, seed uint64, layers map[Kind]int) (known int) {
 			return nil // the dead file system says so itself
 		}
 		// Apply is locked out during RemoveDeferred, and may have to wait for a punch, or while checksums are saved.
-		locked := op == "remove" || strings.HasPrefix(name, object.SumsDir) && op != "sync" || strings.HasPrefix(name, object.TopDir) && op != "sync" && op != "writeback"
+		// On ZFS, saving them may sync their file.
+		locked := op == "remove" || strings.HasPrefix(name, object.SumsDir) && (op != "sync" || onZFS) ||
+			strings.HasPrefix(name, object.TopDir) && op != "sync" && op != "writeback"
 		if within && !locked && !crashed && rng.IntN(3) == 0 {
 			within = false // not again from the operations that it makes itself
 			apply()

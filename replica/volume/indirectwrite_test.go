@@ -43,6 +43,7 @@ func newIndirectRig(t *testing.T, seed uint64) *indirectRig {
 	d := &indirectRig{t: t, rng: rand.New(rand.NewPCG(seed, 3)), mem: disk.NewMem(seed), good: newRig(t, disk.NewMem(seed).FS()), play: newPlayer(seed),
 		noise: make([]byte, 2*MaxIOBytes), buf: disk.AlignedBytes(2 * MaxIOBytes), whole: make([][]byte, 2), logged: make([][]byte, 2)}
 	_, _ = rand.NewChaCha8([32]byte{byte(seed)}).Read(d.noise)
+	d.mem.SetZFSReplay(seed%4 >= 2)
 	d.good.v.MarkConsistent(0)
 	d.ok(Make(d.mem.FS(), d.good.v.Info(), nil))
 	d.start()

@@ -31,6 +31,7 @@ func TestRestore_Layers(t *testing.T) {
 			play.saw(op, good.do(op))
 		}
 		mem, rng := disk.NewMem(seed+1000), rand.New(rand.NewPCG(seed, 4))
+		mem.SetZFSReplay(seed%4 >= 2)
 		must(t, Make(mem.FS(), Info{ID: 7, Name: "vmstore", Created: testTime}, []byte("conf")))
 		until, crashed := 0, false
 		mem.OnOp(func(string, string, int64, int64) error {

@@ -31,6 +31,7 @@ type resyncRig struct {
 
 func newResyncRig(t *testing.T, seed uint64) *resyncRig {
 	r := &resyncRig{t: t, rng: rand.New(rand.NewPCG(seed, 5)), source: newRig(t, disk.NewMem(seed).FS()), play: newPlayer(seed), mem: disk.NewMem(seed + 1000)}
+	r.mem.SetZFSReplay(seed%4 >= 2)
 	r.source.v.MarkConsistent(0)
 	r.play.spread, r.play.more = true, func() (Op, bool) { return snapshots(r.play, r.source) }
 	must(t, Make(r.mem.FS(), r.source.v.Info(), []byte("conf")))

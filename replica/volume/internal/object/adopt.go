@@ -37,6 +37,9 @@ func (s *Store) AdoptSums(id ID, off, end uint64, sum func(n uint64) uint32) err
 
 // Keep is like WriteAt for bytes that the object already holds: it only sets their checksums.
 func (f *File) Keep(p []byte, off int64) error {
+	if err := f.finishPunches(uint64(off), uint64(off)+uint64(len(p))); err != nil {
+		return err
+	}
 	return f.write(p, off, func() error { return nil })
 }
 

@@ -2,6 +2,7 @@ package object
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,7 +16,8 @@ import (
 // carries out in small steps (freeing.go). Until then:
 //
 //   - reads see zeros there,
-//   - a write or a read from the disk first punches the part that it touches, and
+//   - a write cancels the punch of its blocks,
+//   - a read from the disk first punches the part that it touches, and
 //   - a sync first punches everything. A checkpoint therefore covers no pending punch, and replay
 //     repeats those that a crash has lost.
 
@@ -33,7 +35,7 @@ const (
 
 // pendingPunches are those of one object.
 type pendingPunches struct {
-	gate  chan struct{} // holds one element while a punch is carried out, I/O and all
+	gate  chan struct{} // holds one element while a punch is carried out or cancelled, I/O and all
 	count atomic.Int64  // len(runs)
 
 	mu    sync.Mutex     // guards below; not held across I/O
@@ -69,7 +71,7 @@ func (p *pendingPunches) add(r extent.Run) {
 	p.count.Store(int64(len(p.runs)))
 }
 
-// remove takes a range that was punched out of the pending punches up to number.
+// remove takes a range that was punched or written out of the pending punches up to number.
 func (p *pendingPunches) remove(done extent.Run, number uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -154,7 +156,30 @@ func (f *File) finishAllPunches() (err error) {
 	return err
 }
 
-// FinishPunches carries out the pending punches in the blocks that bytes [off, end) touch.
+// writeOverPunches calls write for bytes [off, end), and cancels the pending punches in their blocks. To
+// punch those first would cost each such write a sync on ZFS (disk.File).
+func (f *File) writeOverPunches(off, end uint64, write func() error) error {
+	p, blocks := &f.punches, extent.Run{Offset: off - off%disk.BlockBytes, End: extent.BlocksOf(end) * disk.BlockBytes}
+	if p.overlapping(blocks.Offset, blocks.End) == nil {
+		return write()
+	}
+	p.gate <- struct{}{}
+	defer func() { <-p.gate }()
+	for _, edge := range []uint64{off, end} { // the rest of a partly written block must become zeros
+		if edge%disk.BlockBytes != 0 && p.overlapping(edge, edge+1) != nil {
+			if _, err := f.File.WriteAt(ZeroBlock[:], int64(edge-edge%disk.BlockBytes)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := write(); err != nil {
+		return err
+	}
+	p.remove(blocks, math.MaxUint64)
+	return nil
+}
+
+// finishPunches carries out the pending punches in the blocks that bytes [off, end) touch.
 func (f *File) finishPunches(off, end uint64) error {
 	p := &f.punches
 	off, end = off-off%disk.BlockBytes, extent.BlocksOf(end)*disk.BlockBytes

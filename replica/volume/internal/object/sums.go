@@ -193,9 +193,6 @@ func (f *File) WriteDirect(p []byte, off int64) error {
 // write calls do to write p at off, and updates the checksums.
 func (f *File) write(p []byte, off int64, do func() error) error {
 	end := off + int64(len(p))
-	if err := f.finishPunches(uint64(off), uint64(end)); err != nil {
-		return err
-	}
 	if err := f.beforeGrowth(end); err != nil {
 		return err
 	}
@@ -213,7 +210,7 @@ func (f *File) write(p []byte, off int64, do func() error) error {
 		tail, err = f.partly(p[last-off:], last)
 	}
 	if err == nil {
-		err = f.writeOverUnreadable(off, end, do)
+		err = f.writeOverUnreadable(off, end, func() error { return f.writeOverPunches(uint64(off), uint64(end), do) })
 	}
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/disk"
+	"trinas/replica/volume"
 )
 
 // damageFiles damages files behind the agents, so that a good copy of every block is left. It lets another fault meet the
@@ -142,6 +143,50 @@ func (m *mixed) damageDifferentBlocks() {
 				}
 			}
 		}
+	}
+}
+
+// divergeBusyBlock gives a block on one node other bytes with a valid checksum, while a guest writes beside it.
+// Once a verification reports no damage, another one without that guest must find none. The file is not in
+// the model, because a read could return the wrong bytes.
+func (m *mixed) divergeBusyBlock(id uint64) {
+	if m.dataNodes == 2 { // no majority could decide
+		return
+	}
+	m.awaitReplicas()
+	m.convertChecksums()
+	res, err := m.c.Do(1, m.vol, createOp(fmt.Sprint("busy", m.watch.highestIndex()), volume.RequestID{}), mostWait)
+	f := res.Obj.After
+	if err == nil && res.Err == volume.OK {
+		res, err = m.c.Do(1, m.vol, writeOp(f, mib, pattern(1)), mostWait)
+	}
+	if err != nil || res.Err != volume.OK { // the quota may be exceeded
+		return
+	}
+	time.Sleep(6 * time.Second) // for a checkpoint, without which a replay repairs the block
+	m.damaged.Store(true)
+	defer m.damaged.Store(false)
+	m.stop(id)
+	d, names := m.volumeFiles(id, "objects/", "sums/0")
+	names = slices.DeleteFunc(names, func(name string) bool { return path.Base(name) != fmt.Sprintf("%016x", uint64(f.File)) })
+	if slices.Sort(names); len(names) == 2 {
+		m.tell("%s on node %d gets another block with a valid checksum", names[0], id)
+		m.c.diverge(d.FS(), names[0], names[1], mib/blockBytes)
+	}
+	m.start(id)
+	m.awaitReplicas()
+	stopGuest := m.c.keepWriting(m.vol, f, mib/blockBytes+1, 10*time.Millisecond)
+	defer stopGuest()
+	m.c.wait("the repair of a busy extent", func() bool { // a quota can refuse the copy of the replaced bytes
+		st := m.verify(1, true)
+		if len(st.Findings) > st.Damaged() {
+			m.watch.reached(busyBlockRepaired)
+		}
+		return st.Damaged() == 0
+	})
+	stopGuest()
+	if found := m.verify(1, true).Findings; len(found) > 0 {
+		m.t.Errorf("a verification beside a guest has missed %+v", found)
 	}
 }
 

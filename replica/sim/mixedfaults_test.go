@@ -32,6 +32,7 @@ func (m *mixed) faults() []action {
 		{"lost-and-found", 3, m.lostAndFound},
 		{"stalled-disks", 3, m.stalledDisks},
 		{"verify", 1, func() { m.startVerification(m.fault) }},
+		{"diverged-block", 2, func() { m.divergeBusyBlock(m.dataNode("node")) }},
 		{"prepare-downgrade", 2, func() { m.prepareDowngrade(m.dataNode("node")) }},
 		{"lose-others-while-behind", 1, func() { m.loseOthersWhileBehind(m.dataNode("node")) }},
 	}, m.poolFaults()...)

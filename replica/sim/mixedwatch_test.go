@@ -74,6 +74,7 @@ const (
 	dataDirCovered          situation = "a copy was mounted over a data directory"
 	backToCRC               situation = "a node converted its checksums for a downgrade"
 	verifiedWithoutNode     situation = "a verification ended without one of the replicas"
+	busyBlockRepaired       situation = "a verification repaired a block with a valid checksum beside writes"
 	referenceSent           situation = "an append had a reference instead of its data"
 	referenceToPushed       situation = "a member got a reference to a write that another had pushed to it"
 	referenceRepeated       situation = "an entry was sent whole after its reference"
@@ -90,7 +91,7 @@ func situations() []situation {
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
 		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated,
-		poolChangedDisk, diskChangeInterrupted,
+		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired,
 	}
 }
 

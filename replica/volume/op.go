@@ -65,7 +65,7 @@ const (
 
 	// Replicas are compared at one position of the log (verify.go). Only Repair changes anything, and only
 	// the objects on Nodes.
-	VerifyRange Kind = 44 // File, Offset, Count: the extents from there on, of at most Count allocated bytes
+	VerifyRange Kind = 44 // File, Offset, Count: the extents from there on, of at most Count allocated bytes; Count 0: one extent's checksums
 	VerifyTable Kind = 45 // File, Count: at most Count inodes from File on; File 0: the remembered replies
 	VerifyNote  Kind = 46 // Data: the progress of a verification, for the next leader
 	Repair      Kind = 47 // File, Offset (an extent), Verifier (index of the VerifyRange that found it), Nodes, Data (zeros follow it)

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"time"
@@ -16,7 +17,8 @@ import (
 // A scan reads a replica's allocated blocks from the disk, checks them against their checksums, and
 // computes a digest of each extent. It needs no log entry, and Apply never waits for its reads. The table
 // says when an extent last changed, so digests of the same version can be compared whenever they were
-// computed. Extents in doubt are left to a VerifyRange entry (verify.go).
+// computed. An extent that is written meanwhile is compared by its checksums (verifySums). Extents in doubt
+// are read again at a VerifyRange entry (verify.go).
 //
 // A scan also converts the checksums that are not of the kind in use (checksumkind.go).
 
@@ -181,4 +183,38 @@ func (s *objectScan) convert(e *extent.Extent, found *object.Scanned) error {
 		return s.failScan(err)
 	}
 	return nil
+}
+
+// verifySums applies a VerifyRange with Count 0. Its only part has a digest of the extent's checksums, which
+// stand for the data once a scan has passed. Apply never waits for the disk here: if the checksums are not
+// in memory, the part has no Sum, and they are loaded for the next attempt.
+//
+// Releases up to 0.6.0 digest the extent's data at such an entry, so their Sum never equals this one.
+func (v *Volume) verifySums(index uint64, op *Op) {
+	at := ExtentAt{op.File, op.Offset}
+	var e extent.Extent
+	if x := v.table.object(at.ID); x != nil {
+		e = x.Find(at.number())
+	}
+	c := &comparison{done: make(chan struct{}), ofSums: true, digest: Digest{
+		Index:     index,
+		Unsettled: !v.Consistent() || v.Overflow() > 0,
+		Parts:     []Part{{File: at.ID, Offset: at.Offset, Bytes: e.Bytes(), State: PartRead}},
+	}}
+	v.remembered(c)
+	if c.digest.Unsettled {
+		close(c.done)
+		return
+	}
+	sums, ok := v.objects.CachedSums(at.ID, &e)
+	if !ok && e.Blocks > 0 {
+		v.hashing.Go(func() {
+			defer close(c.done)
+			v.objects.LoadSums(at.ID, &e)
+		})
+		return
+	}
+	sum := sha256.Sum256(e.Bits.Append(sums))
+	c.digest.Parts[0].Sum = sum[:]
+	close(c.done)
 }

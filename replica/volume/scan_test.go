@@ -104,6 +104,34 @@ func TestScan_BesideWrites(t *testing.T) {
 	}
 }
 
+// Goal: checksums that are not in memory give no digest, and are loaded while writes continue.
+func TestVerifySums_NotInMemory(t *testing.T) {
+	s := startScanning(t)
+	op := Op{Kind: VerifyRange, File: s.image.File}
+	before := s.compared(op).Parts[0].Sum
+	s.checkpoint()
+	s.crash()
+	write := func(block []byte) { s.must(on(s.image, Write).data(0, block[:disk.BlockBytes])) }
+	write(newData(1))
+	written := make(chan struct{})
+	s.mem.OnOp(func(op, _ string, _, _ int64) error {
+		if op == "read" || op == "readstored" {
+			<-written
+		}
+		return nil
+	})
+	s.must(op)
+	index := s.index
+	write(newData(0))
+	close(written)
+	if d, err := s.v.Compared(t.Context(), index); err != nil || d.Parts[0].Sum != nil {
+		t.Errorf("the first attempt: %+v, %v", d, err)
+	}
+	if after := s.compared(op).Parts[0].Sum; after == nil || !bytes.Equal(after, before) {
+		t.Errorf("the second attempt: %x, want %x", after, before)
+	}
+}
+
 // Goal: the checksums are converted in both directions, without a write of data. The checkpoint's format
 // keeps older releases out for as long as any XXH3 may be stored. Method: a crash before each disk operation.
 func TestChecksumKind_Crash(t *testing.T) {

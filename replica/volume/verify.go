@@ -91,6 +91,7 @@ type comparison struct {
 	bits    []extent.Bitmap // allocated blocks, by part
 	drained []bool          // by part; such a part counts as zeros
 	done    chan struct{}   // closed when digest is complete
+	ofSums  bool            // see verifySums
 
 	// unverified has the checksums that Confirm would give to blocks, by extent.
 	unverified map[blockAt]*[extent.Blocks]uint32
@@ -154,7 +155,11 @@ func (v *Volume) verify(index, term uint64, op *Op, r *Result) error {
 	var err error
 	switch op.Kind {
 	case VerifyRange:
-		v.verifyRange(index, op)
+		if op.Count == 0 {
+			v.verifySums(index, op)
+		} else {
+			v.verifyRange(index, op)
+		}
 	case VerifyTable:
 		v.verifyTable(index, op)
 	case VerifyNote:
@@ -177,6 +182,9 @@ func (v *Volume) verify(index, term uint64, op *Op, r *Result) error {
 func (v *Volume) remembered(c *comparison) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	if c.ofSums { // these come in quick succession, and must not displace the digest that a repair needs
+		v.digests = slices.DeleteFunc(v.digests, func(old *comparison) bool { return old.ofSums })
+	}
 	if len(v.digests) == maxDigests {
 		v.digests = slices.Delete(v.digests, 0, 1)
 	}

@@ -138,7 +138,7 @@ type Volume struct {
 	gate       chan struct{}   // the lock of a checkpoint or a replacement of the table; also held during I/O
 	saved      savedCheckpoint // guarded by gate
 	noteOnDisk []byte          // the content of noteFile, or nil; guarded by gate
-	hashing    sync.WaitGroup  // digests of the table
+	hashing    sync.WaitGroup  // digests of the table, and loads for verifySums
 	gc         gcProgress
 	prefetches chan blockAt
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -14,7 +15,8 @@ import (
 )
 
 // This file verifies the data. The leader names a batch of extents, and each replica scans them on its own
-// disk (volume.Scan). Only an extent that is in doubt afterwards is compared by an entry in the log.
+// disk (volume.Scan). An extent that was written meanwhile is compared by its checksums, at an entry in the
+// log. Only an extent that is still in doubt is read again at an entry.
 
 const (
 	// scanTime is how long a replica works on a batch. It answers for the extents that it has read by then.
@@ -29,6 +31,9 @@ const (
 	scanResultBytes = 17
 	flagDoubtful    = 1
 	flagHasCRC      = 2
+
+	// sumsTries bounds the comparisons of a busy extent's checksums. The first one may only load them.
+	sumsTries = 3
 
 	// minPacedBytes is the least that a VerifyRange entry counts towards the rate.
 	minPacedBytes = 64 << 10
@@ -71,25 +76,78 @@ func (p *pass) stepData(ctx context.Context, members []uint64) (more bool, err e
 // scanBatch returns how many of the extents all members have scanned, and which of those are in doubt.
 func (p *pass) scanBatch(ctx context.Context, members []uint64, extents []volume.ExtentAt) (done int, doubtful []volume.ExtentAt, err error) {
 	results, err := p.scanOnAll(ctx, members, extents)
+	if err != nil {
+		return 0, nil, err
+	}
+	pace := p.vf.Pace(p.g.Pool, 0)
 	for i, copies := range results {
-		if isInDoubt(copies) {
+		v := judgeScans(copies)
+		if v == extentBusy {
+			if v, err = p.compareSums(ctx, members, extents[i]); err != nil {
+				return 0, nil, err
+			}
+			if err := pace(ctx, minPacedBytes); err != nil {
+				return 0, nil, err
+			}
+		}
+		if v != extentEqual {
 			doubtful = append(doubtful, extents[i])
 		}
 	}
-	return len(results), doubtful, err
+	return len(results), doubtful, nil
 }
 
-// isInDoubt judges the replicas' results for one extent. If a guest has written to it meanwhile, their
-// digests are of different versions. It is enough then that all blocks have passed by their XXH3.
-func isInDoubt(copies []volume.ScanResult) bool {
+// verdict is the outcome of comparing an extent without holding up writes.
+type verdict int
+
+const (
+	extentInDoubt verdict = iota
+	extentBusy            // all blocks have passed by their XXH3, but the digests are of different versions
+	extentEqual
+)
+
+// judgeScans judges the replicas' results for one extent.
+func judgeScans(copies []volume.ScanResult) verdict {
 	some := func(is func(r volume.ScanResult) bool) bool { return slices.ContainsFunc(copies, is) }
+	written := some(func(r volume.ScanResult) bool { return r.Version == 0 || r.Version != copies[0].Version })
 	switch {
-	case some(func(r volume.ScanResult) bool { return r.Doubtful }):
-		return true
-	case some(func(r volume.ScanResult) bool { return r.Version == 0 || r.Version != copies[0].Version }):
-		return some(func(r volume.ScanResult) bool { return r.HasCRC })
+	case some(func(r volume.ScanResult) bool { return r.Doubtful || written && r.HasCRC }):
+		return extentInDoubt
+	case written:
+		return extentBusy
+	case some(func(r volume.ScanResult) bool { return r.Digest != copies[0].Digest }):
+		return extentInDoubt
 	}
-	return some(func(r volume.ScanResult) bool { return r.Digest != copies[0].Digest })
+	return extentEqual
+}
+
+// compareSums compares the checksums of a busy extent at an entry. The scan has shown that each replica's
+// blocks match its own checksums, so equal checksums mean equal data.
+func (p *pass) compareSums(ctx context.Context, members []uint64, at volume.ExtentAt) (verdict, error) {
+	for range sumsTries {
+		c, err := p.compare(ctx, members, &volume.Op{Kind: volume.VerifyRange, File: at.ID, Offset: at.Offset, Count: 0})
+		if err != nil {
+			return extentInDoubt, err
+		}
+		if v := c.judgeSums(); v != extentBusy {
+			return v, nil
+		}
+	}
+	return extentInDoubt, nil
+}
+
+// judgeSums returns extentBusy if a replica did not have the checksums in memory.
+func (c *comparison) judgeSums() verdict {
+	digests := slices.Collect(maps.Values(c.by))
+	switch {
+	case slices.ContainsFunc(digests, func(d volume.Digest) bool { return len(d.Parts) != 1 || d.Parts[0].Checksums != "" }):
+		return extentInDoubt // release 0.6.0 has read the data instead
+	case slices.ContainsFunc(digests, func(d volume.Digest) bool { return d.Parts[0].Sum == nil }):
+		return extentBusy
+	case c.agreeOn(0):
+		return extentEqual
+	}
+	return extentInDoubt
 }
 
 // compareByEntries compares each extent at an entry of its own, reports it if it is damaged, and repairs it

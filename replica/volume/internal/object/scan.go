@@ -219,11 +219,30 @@ func (s *Store) Convert(id ID, e *extent.Extent, r *Scanned) error {
 	})
 }
 
-// LoadSums reads an extent's checksums into memory, so that Convert need not wait for the disk. It
-// ignores errors, because Convert repeats the read.
+// LoadSums reads an extent's checksums into memory, for Convert or CachedSums. It ignores errors,
+// because the next use of the checksums repeats the read.
 func (s *Store) LoadSums(id ID, e *extent.Extent) {
 	if o := s.acquireOpen(id); o != nil {
 		_, _ = o.File.Sum(int64(e.Offset()))
 		s.Release(o)
 	}
+}
+
+// CachedSums returns the checksums of an extent's allocated blocks, without any I/O. ok is false unless
+// all of them are known and in memory. The caller must keep changes out.
+func (s *Store) CachedSums(id ID, e *extent.Extent) (encoded []byte, ok bool) {
+	o := s.acquireOpen(id)
+	if o == nil {
+		return nil, false
+	}
+	defer s.Release(o)
+	var unknown [PageBytes]byte
+	sums, _ := o.File.sumsInUse(e.Num, unknown[:])
+	for n := e.Bits.Seek(0, true); n < extent.Blocks; n = e.Bits.Seek(n+1, true) {
+		if sums[n] == 0 {
+			return nil, false
+		}
+		encoded = binary.LittleEndian.AppendUint32(encoded, sums[n])
+	}
+	return encoded, true
 }

@@ -25,7 +25,9 @@ disk has lost, and changes that another program has made in the data directory. 
 allocated are skipped. Data that guests write to meanwhile is compared by its checksums.
 
 If a replica is unavailable for 10 seconds, the verification continues without it. It returns to
-what that replica has missed if the replica is back in time. Otherwise the result names the node.
+what that replica has missed if the replica is back in time. Otherwise the result names the node,
+and says how much data was not compared. An unrepaired finding stays listed until a verification
+has compared its range again, with the replicas that it names.
 
 First, each node reads back the files that it needs at its next start: the volume's checkpoint and
 table, the log, the cluster state, and its identity and keys. With --repair, a node replaces its
@@ -230,6 +232,9 @@ func verifyText(name string, s *replica.VerifyStatus) string {
 	case s.Ended != nil && len(s.Findings)+len(s.Unverified) == 0 && s.State == replica.VerifyDone:
 		fmt.Fprintln(&b, "All replicas are the same.")
 	}
+	if s.UncomparedBytes > 0 {
+		fmt.Fprintf(&b, "Not compared among all replicas: %s of %s.\n", text.Bytes(s.UncomparedBytes), text.Bytes(s.TotalBytes))
+	}
 	b.WriteString(nextSteps(name, s))
 	if s.Next != nil {
 		fmt.Fprintf(&b, "The next one is due %s.\n", timeText(*s.Next))
@@ -288,6 +293,9 @@ func findingText(f replica.VerifyFinding) string {
 	text := fmt.Sprintf("%s: %s on %s, %s", where, f.What, strings.Join(f.Nodes, ", "), end)
 	if f.Detail != "" {
 		text += " (" + f.Detail + ")"
+	}
+	if f.Earlier {
+		text += fmt.Sprintf("; found %s, and not compared again yet", timeText(f.Time))
 	}
 	return text
 }

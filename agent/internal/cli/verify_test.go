@@ -76,6 +76,27 @@ func TestVerifyText(t *testing.T) {
 	}
 }
 
+// Goal: a partial result shows the data and the findings that were not compared, also in JSON, and exits with 2.
+func TestVerify_Uncompared(t *testing.T) {
+	s := fixedVerify(replica.VerifyDone)
+	s.Unverified, s.UncomparedBytes = []string{"pve3"}, 40<<30
+	s.Findings = []replica.VerifyFinding{{Path: "a.raw", Nodes: s.Unverified, What: replica.FoundDiffers, Time: s.Began.AddDate(0, 0, -7), Earlier: true}}
+	socket := standIn(t, func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode([]replica.VolumeStatus{{Name: "vm", Primary: "n1", Verify: s}})
+	})
+	for flag, wanted := range map[string][]string{
+		"--json=false": {"Not compared among all replicas: 40 GiB of 100 GiB.", "found 2026-11-17 03:00:00, and not compared again yet"},
+		"--json":       {`"uncompared_bytes": 42949672960`, `"earlier": true`},
+	} {
+		out, err := runCLI(t, "verify", "vm", "--status", flag, "--socket", socket)
+		for _, want := range wanted {
+			if !errors.Is(err, exitStatus(2)) || !strings.Contains(out, want) {
+				t.Errorf("%s: %v; want %q in %s", flag, err, want, out)
+			}
+		}
+	}
+}
+
 // Goal: the command does not wait for ever if the primary has forgotten the request, and does not show
 // the previous verification as its result.
 func TestVerify_RequestLost(t *testing.T) {

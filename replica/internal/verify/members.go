@@ -217,12 +217,8 @@ func (p *pass) returnToGap(ctx context.Context) bool {
 	if slices.ContainsFunc(st.DataNodes(), func(id uint64) bool { return slices.Contains(p.Gap.Nodes, id) && !p.isCurrent(ctx, &st, id) }) {
 		return false
 	}
-	p.Range, p.Done, p.Returns, p.Gap = p.Gap.Range, p.Total-min(p.Total, p.Gap.Bytes), p.Returns+1, nil
-	p.State, p.Ended, p.Files, p.Table, p.File, p.Offset = Running, 0, true, true, volume.RootID, 0
-	// What still differs is found again, and the returning replicas may decide it.
-	p.Findings = slices.DeleteFunc(p.Findings, func(f Finding) bool {
-		return !f.Repaired && (f.What == FoundFile || f.Path == "" || p.Range.has(place{f.File, f.Offset}))
-	})
+	p.Returns++
+	p.rewind(p.Gap.Range, p.Gap.Bytes)
 	p.noted, p.peers = time.Time{}, nil
 	return true
 }

@@ -32,6 +32,7 @@ type pass struct {
 	noted time.Time
 
 	peers        map[uint64]*peer // see pass.peer
+	absent       []uint64         // the nodes that are left out of the current step
 	batchExtents int              // of the next scan
 
 	cancel context.CancelFunc
@@ -51,6 +52,7 @@ func (vf *Verifier) newPass(g *Replica, v *group.View, from *progress) *pass {
 
 // start runs a pass in the background, until it ends or the leadership does. The caller has g.control.
 func (vf *Verifier) start(p *pass) {
+	p.restartIfOlder()
 	var ctx context.Context
 	ctx, p.cancel = p.view.Within(vf.Host.Context())
 	p.ended = make(chan struct{})
@@ -112,6 +114,7 @@ func (p *pass) advance(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	p.absent = absent
 	from, done := p.position(), p.Done
 	switch more = true; {
 	case p.Files:
@@ -126,6 +129,7 @@ func (p *pass) advance(ctx context.Context) (more bool, err error) {
 	}
 	p.noteSuccess(members)
 	p.widenGap(absent, from, done)
+	p.endFindings(members, !more)
 	p.publish()
 	return more, nil
 }
@@ -136,7 +140,7 @@ func (p *pass) end(ctx context.Context, state State) error {
 	if err := p.note(ctx); err != nil {
 		return err
 	}
-	damaged := p.More
+	damaged := p.unlisted()
 	for _, f := range p.Findings {
 		if !f.Repaired {
 			damaged++
@@ -147,7 +151,8 @@ func (p *pass) end(ctx context.Context, state State) error {
 		unverified = slog.String("unverified", strings.Join(p.vf.names(p.Gap.Nodes), ","))
 	}
 	p.g.Log.Info("verification has ended", "event", "verify-end", "state", string(p.State), "bytes", p.Done,
-		"took", time.Since(time.Unix(0, p.ID)).Round(time.Second), "found", len(p.Findings)+p.More, "damaged", damaged, unverified)
+		"took", time.Since(time.Unix(0, p.ID)).Round(time.Second), "found", len(p.Findings)+p.unlisted(), "damaged", damaged,
+		"uncompared_bytes", p.uncompared(), unverified)
 	return nil
 }
 

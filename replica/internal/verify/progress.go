@@ -34,6 +34,10 @@ type progress struct {
 	Returns  int   `json:"returns,omitempty"`  // how often it has returned to a gap
 	Verified int64 `json:"verified,omitempty"` // see verifiedAt
 	Since    int64 `json:"since,omitempty"`    // see unverifiedSince
+
+	// Releases up to 0.6.0 drop the following, and Finding.Earlier.
+	EarlierMore  int  `json:"earlier_more,omitempty"`  // see unlisted
+	ComparesBusy bool `json:"compares_busy,omitempty"` // see restartIfOlder
 }
 
 func (p *progress) newer(than *progress) bool {
@@ -43,11 +47,38 @@ func (p *progress) newer(than *progress) bool {
 // newProgress returns the record of a verification that follows last, which may be nil.
 func newProgress(g *Replica, last *progress, repair bool) *progress {
 	p := &progress{ID: time.Now().UnixNano(), State: Running, Repair: repair, Files: true, Table: true, File: volume.RootID,
-		Total: g.Volume.UsedBytes(), Verified: last.verifiedAt(), Since: last.unverifiedSince(g.Volume.Info().Created)}
+		Total: g.Volume.UsedBytes(), Verified: last.verifiedAt(), Since: last.unverifiedSince(g.Volume.Info().Created),
+		ComparesBusy: true}
 	if last != nil {
 		p.ID = max(p.ID, last.ID+1) // the clock may have been set back
+		p.inherit(last)
 	}
 	return p
+}
+
+// rewind makes the verification repeat the files, the table, and a range with the given allocated bytes.
+func (p *progress) rewind(to span, bytes uint64) {
+	p.Range, p.Done, p.Gap, p.FilesDone = to, p.Total-min(p.Total, bytes), nil, nil
+	p.State, p.Ended, p.Files, p.Table, p.File, p.Offset = Running, 0, true, true, volume.RootID, 0
+	p.reopenFindings()
+}
+
+// restartIfOlder repeats a verification that an older release has led. Release 0.6.0 skips the extents that
+// are being written, and does not record which.
+func (p *progress) restartIfOlder() {
+	if !p.ComparesBusy {
+		p.ComparesBusy, p.EarlierMore, p.More = true, p.unlisted(), 0
+		p.rewind(span{}, p.Total)
+	}
+}
+
+// uncompared returns the bytes that are not known to have been compared among all replicas.
+func (p *progress) uncompared() uint64 {
+	bytes := p.Total - min(p.Done, p.Total)
+	if p.Gap != nil {
+		bytes += p.Gap.Bytes
+	}
+	return min(bytes, p.Total)
 }
 
 // verifiedAt returns when the last complete verification began, or 0. p may be nil.

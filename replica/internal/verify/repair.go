@@ -118,19 +118,6 @@ func (d *difference) onlyLacksChecksums() bool {
 	})
 }
 
-// keep adds a finding, replacing an earlier one for the same range.
-func (p *pass) keep(f Finding) {
-	same := func(o Finding) bool { return o.File == f.File && o.Offset == f.Offset && o.Path == f.Path }
-	switch i := slices.IndexFunc(p.Findings, same); {
-	case i >= 0:
-		p.Findings[i] = f
-	case len(p.Findings) < maxFindings:
-		p.Findings = append(p.Findings, f)
-	case !f.Repaired:
-		p.More++
-	}
-}
-
 // handOver passes the leadership to an undamaged replica, because this one would return wrong data
 // for the range. It does so once per verification.
 func (p *pass) handOver(ctx context.Context, good []uint64) error {

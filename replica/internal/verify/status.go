@@ -38,6 +38,9 @@ type Status struct {
 	More        int        `json:"more_findings,omitempty"` // findings beyond maxFindings, which are only counted
 	// Unverified names the nodes whose replicas were unavailable for some of the verification, or all of it.
 	Unverified []string `json:"unverified,omitempty"`
+	// UncomparedBytes is the data that a verification which has ended did not compare among all replicas,
+	// because it was stopped or left one out. It includes the data between two absences.
+	UncomparedBytes uint64 `json:"uncompared_bytes,omitempty"`
 	// Verified is when the last verification began that has covered all data of all replicas.
 	Verified *time.Time `json:"verified,omitempty"`
 	// Overdue says that there has been no such verification for two intervals.
@@ -79,6 +82,8 @@ type Finding struct {
 	// BadBlocks says that the only damage left in the range is blocks that are bad on every replica.
 	// The volume's status lists those until they are overwritten.
 	BadBlocks bool `json:"bad_blocks,omitempty"`
+	// Earlier says that the finding is from an earlier comparison, which has not been repeated yet.
+	Earlier bool `json:"earlier,omitempty"`
 }
 
 // maxFindings bounds the findings that one verification keeps. The journal has all of them.
@@ -124,7 +129,7 @@ func (vf *Verifier) Status(g *Replica, created int64) *Status {
 	if p == nil {
 		return out
 	}
-	out.State, out.Waiting, out.Repair, out.DoneBytes, out.TotalBytes, out.More = p.State, s.waiting, p.Repair, p.Done, p.Total, p.More
+	out.State, out.Waiting, out.Repair, out.DoneBytes, out.TotalBytes, out.More = p.State, s.waiting, p.Repair, p.Done, p.Total, p.unlisted()
 	out.Began, out.Findings = timeOf(p.ID), append(out.Findings, p.Findings...)
 	if at := p.verifiedAt(); at != 0 {
 		out.Verified = timeOf(at)
@@ -133,7 +138,7 @@ func (vf *Verifier) Status(g *Replica, created int64) *Status {
 		out.Unverified = vf.names(p.Gap.Nodes)
 	}
 	if p.State != Running {
-		out.Ended, out.Waiting = timeOf(p.Ended), ""
+		out.Ended, out.Waiting, out.UncomparedBytes = timeOf(p.Ended), "", p.uncompared()
 		return out
 	}
 	out.Next = nil

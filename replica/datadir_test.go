@@ -66,6 +66,7 @@ func TestMove_CutShort(t *testing.T) {
 	for k, done := 1, false; !done; k++ {
 		for seed := range uint64(3) {
 			from, to := disk.NewMem(uint64(k)<<8+seed), disk.NewMem(uint64(k)<<8+seed+128)
+			to.SetZFSReplay(seed == 0)
 			nodeToMove(t, from.FS(), content, 0)
 			ops := 0
 			cut := func(string, string, int64, int64) error {

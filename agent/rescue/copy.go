@@ -190,6 +190,9 @@ func (c *Copier) bytes(ctx context.Context, attr volume.Attr, name string, out *
 		return nil, err
 	}
 	doubts, err := c.Volume.Extract(ctx, attr, name, out, func(done uint64) { c.progress(name, done, attr.SizeBytes) })
+	if err == nil {
+		err = out.Truncate(int64(attr.SizeBytes)) // again, or ZFS may pad it in a power cut (disk.File)
+	}
 	if err != nil {
 		return nil, err
 	}

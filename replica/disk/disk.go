@@ -66,7 +66,9 @@ type FS interface {
 // requires, and holes read as zeros. It is safe for concurrent use.
 //
 // On ZFS, a write may first sync the file (zfsfile.go). If a file is open twice, a range that is punched or
-// truncated through one File must be synced before it is written through the other.
+// truncated through one File must be synced before it is written through the other. A power cut can
+// also pad a file with zeros to the end of its last record, if a write there has not extended the file. Where
+// the size matters, only append, or call Truncate after the last write.
 type File interface {
 	io.ReaderAt
 	io.WriterAt

@@ -208,8 +208,8 @@ func (n *node) crash(m *Mem, survives func() bool) {
 		}
 	}
 	maps.DeleteFunc(n.unreadable, func(b int64, _ bool) bool { return b*BlockBytes >= n.size })
-	n.intents.replay(n)
 	n.zeroTail()
+	n.intents.replay(n)
 	n.durableSize = n.size
 	clear(n.lost)
 	clear(n.rewritten)

@@ -110,8 +110,8 @@ func (f *memFile) write(p []byte, off int64) error {
 		}
 		at += copy(f.m.writable(n, pos/BlockBytes)[pos%BlockBytes:], p[at:])
 	}
+	n.intents.write(span{off, end}, n.size)
 	n.size = max(n.size, end)
-	n.intents.write(span{off, end})
 	return nil
 }
 
@@ -139,7 +139,7 @@ func (f *memFile) truncate(sizeBytes int64) {
 		}
 	}
 	n.size = sizeBytes
-	n.intents.free(span{sizeBytes, math.MaxInt64})
+	n.intents.truncate(sizeBytes)
 }
 
 // PunchHole behaves as on ZFS: one that begins at the file's end truncates the file there, and so

@@ -1,8 +1,10 @@
 package disk
 
-// SetZFSReplay lets crashes lose synced data, as the replay of ZFS's intent log does (zfsfile.go). Like
-// the real disk on ZFS, the files then follow the rule that prevents it. It applies to the files that are
-// opened from now on.
+import "math"
+
+// SetZFSReplay lets crashes lose synced data and extend files, as the replay of ZFS's intent log does. Like
+// the real disk on ZFS, the files then follow the rule that prevents the loss (zfsfile.go). It applies to
+// the files that are opened from now on.
 func (m *Mem) SetZFSReplay(on bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -19,6 +21,9 @@ type intentLog struct {
 	// Both are by record.
 	unsynced map[int64]*loggedRecord // the records that were written since the last sync
 	skipped  map[int64][]span        // synced bytes that a crash turns into zeros
+
+	// The replay of a write within the file writes its whole record, and so can extend the file.
+	unsyncedEnd, replayedEnd int64
 }
 
 type loggedRecord struct {
@@ -30,13 +35,17 @@ func newIntentLog() *intentLog {
 	return &intentLog{unsynced: map[int64]*loggedRecord{}, skipped: map[int64][]span{}}
 }
 
-func (l *intentLog) write(s span) {
+// write logs a write to a file that had sizeBytes before.
+func (l *intentLog) write(s span, sizeBytes int64) {
 	if l == nil {
 		return
 	}
 	for num := s.off / zfsRecordBytes; num*zfsRecordBytes < s.end; num++ {
 		if l.unsynced[num] == nil {
 			l.unsynced[num] = &loggedRecord{}
+			if s.end <= sizeBytes {
+				l.unsyncedEnd = max(l.unsyncedEnd, (num+1)*zfsRecordBytes)
+			}
 		}
 		r := l.unsynced[num]
 		for _, freed := range r.freed {
@@ -54,6 +63,13 @@ func (l *intentLog) free(s span) {
 	}
 }
 
+func (l *intentLog) truncate(sizeBytes int64) {
+	if l != nil {
+		l.free(span{sizeBytes, math.MaxInt64})
+		l.unsyncedEnd = 0
+	}
+}
+
 // sync logs each written record as a whole, which also replaces what was skipped in it before.
 func (l *intentLog) sync() {
 	if l == nil {
@@ -63,9 +79,10 @@ func (l *intentLog) sync() {
 		l.skipped[num] = r.rewritten
 	}
 	clear(l.unsynced)
+	l.replayedEnd = l.unsyncedEnd
 }
 
-// replay zeroes the skipped bytes of a file after a crash.
+// replay zeroes the skipped bytes of a file after a crash, and extends it.
 func (l *intentLog) replay(n *node) {
 	if l == nil {
 		return
@@ -81,6 +98,7 @@ func (l *intentLog) replay(n *node) {
 			}
 		}
 	}
+	n.size = max(n.size, l.replayedEnd)
 	*l = *newIntentLog()
 }
 

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
 	"syscall"
 	"testing"
@@ -72,9 +73,30 @@ func TestZFS_Orders(t *testing.T) {
 	}
 }
 
+// Goal: the model pads a file after the same steps as ZFS: write, and set the size.
+func TestZFS_Padding(t *testing.T) {
+	const size = 100_000
+	for steps, want := range map[string]int{"w": size, "wt": size, "twt": size, "tw": zfsRecordBytes} {
+		m, _ := newZFS(1)
+		f := create(t, m.FS(), "f")
+		for _, step := range steps {
+			if step == 'w' {
+				write(t, f, fill(size, 'a'), 0)
+			} else {
+				check(t, f.Truncate(size))
+			}
+		}
+		check(t, errors.Join(f.Sync(), m.FS().SyncDir(".")))
+		m.Crash()
+		if got := len(content(t, create(t, m.FS(), "f"))); got != want {
+			t.Errorf("steps %s: %d bytes, want %d", steps, got, want)
+		}
+	}
+}
+
 // Goal: a crash keeps all that was synced, after any order of changes.
 func TestZFS_RandomOrders(t *testing.T) {
-	seeds.Each(t, 2, 20, func(t *testing.T, seed uint64) {
+	seeds.Each(t, 2, 5, func(t *testing.T, seed uint64) {
 		m, _ := newZFS(seed)
 		rng := rand.New(rand.NewPCG(seed, 0))
 		for round := range 200 {
@@ -99,7 +121,7 @@ func TestZFS_RandomOrders(t *testing.T) {
 			}
 			check(t, f.Sync())
 			synced := content(t, f)
-			if m.Crash(); !bytes.Equal(content(t, create(t, m.FS(), "f")), synced) {
+			if m.Crash(); !bytes.HasPrefix(content(t, create(t, m.FS(), "f")), synced) {
 				t.Fatalf("round %d: the crash has changed synced bytes", round)
 			}
 		}

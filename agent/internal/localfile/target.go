@@ -204,7 +204,10 @@ func (t *Target) zeroUpTo(end uint64) error {
 // Commit writes the trailing zeros, syncs the data, and gives a new file its name.
 func (t *Target) Commit() (err error) {
 	if t.sparse {
-		_, err = t.file.Seek(0, io.SeekEnd) // another command may continue to write to stdout
+		var end int64
+		if end, err = t.file.Seek(0, io.SeekEnd); err == nil { // another command may continue to write to stdout
+			err = t.file.Truncate(end) // or ZFS may pad it in a power cut (replica/disk.File)
+		}
 	} else {
 		err = t.zeroUpTo(t.size)
 	}

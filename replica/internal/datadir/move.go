@@ -202,6 +202,9 @@ func (c *nodeCopy) copyFile(ctx context.Context, name string) error {
 		}
 		off = end
 	}
+	if err := dst.Truncate(info.SizeBytes); err != nil { // again, or ZFS may pad it in a power cut (disk.File)
+		return err
+	}
 	return dst.Sync()
 }
 

@@ -65,10 +65,14 @@ type FS interface {
 // File is an open file. Offsets and lengths are in bytes. ReadAt past the end returns io.EOF, as io.ReaderAt
 // requires, and holes read as zeros. It is safe for concurrent use.
 //
-// On ZFS, a write may first sync the file (zfsfile.go). If a file is open twice, a range that is punched or
-// truncated through one File must be synced before it is written through the other. A power cut can
-// also pad a file with zeros to the end of its last record, if a write there has not extended the file. Where
-// the size matters, only append, or call Truncate after the last write.
+// On ZFS (zfsfile.go):
+//
+//   - A write first syncs the file if its range was punched or truncated since the last Sync. So does the
+//     first write after an existing file is opened.
+//   - If a file is open twice, a range that is freed through one File must be synced before it is written
+//     through the other.
+//   - A power cut can pad a file with zeros to the end of its last record, if a write there has not extended
+//     the file. Where the size matters, only append, or call Truncate after the last write.
 type File interface {
 	io.ReaderAt
 	io.WriterAt

@@ -45,14 +45,34 @@ func (l *Log) writeEnd() {
 	b := encodeEnd(l.id, l.endWanted)
 	l.mu.Unlock()
 	defer l.mu.Lock()
-	f, err := l.fs.Open(endName, disk.Create)
+	err := l.openEnd()
 	if err == nil {
-		_, err = f.WriteAt(b, 0)
-		err = errors.Join(err, f.Close())
+		_, err = l.endFile.WriteAt(b, 0)
 	}
 	if err != nil && !disk.IsNoSpace(err) {
 		// Writing a part of an unreadable block fails. The next attempt creates a new file.
 		_ = l.fs.Remove(endName)
+	}
+}
+
+// openEnd keeps the file open for as long as it has its name. On ZFS, the first write after each Open
+// costs a sync (disk.File).
+func (l *Log) openEnd() (err error) {
+	if l.endFile != nil {
+		named, nameErr := l.fs.Stat(endName)
+		if open, err := l.endFile.Stat(); nameErr == nil && err == nil && open.Inode == named.Inode {
+			return nil
+		}
+	}
+	l.closeEnd()
+	l.endFile, err = l.fs.Open(endName, disk.Create)
+	return err
+}
+
+func (l *Log) closeEnd() {
+	if l.endFile != nil {
+		_ = l.endFile.Close() // the file may be invalid
+		l.endFile = nil
 	}
 }
 

@@ -121,10 +121,11 @@ type Log struct {
 	// open, only the preparer changes the slice.
 	segments              []*segment
 	oldest, tail          uint32
-	seals                 []*seal // indexes waiting to be written; at most one for each prepared segment
-	removesFreed          bool    // freed segments are not kept for reuse
-	endWanted, endWritten uint64  // frame numbers for the file "end"
-	indexed               int     // the number of segments that Open loaded from their indexes
+	seals                 []*seal   // indexes waiting to be written; at most one for each prepared segment
+	removesFreed          bool      // freed segments are not kept for reuse
+	endWanted, endWritten uint64    // frame numbers for the file "end"
+	endFile               disk.File // that file, or nil; only the preparer uses it
+	indexed               int       // the number of segments that Open loaded from their indexes
 }
 
 // Append is one group's batch of changes to the log.

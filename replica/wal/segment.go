@@ -57,6 +57,7 @@ func segmentNumber(name string) (uint32, bool) {
 // so the segment numbers have no gaps after a crash.
 func (l *Log) runPreparer() {
 	defer close(l.prepared)
+	defer l.closeEnd()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.err == nil && (!l.stopPrep || len(l.seals) > 0) {

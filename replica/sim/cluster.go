@@ -45,6 +45,7 @@ type machine struct {
 	node       *replica.Node           // nil while it is down
 	opt        replica.Options
 
+	onZFS   bool // its later disks get SetZFSReplay too
 	trouble trouble
 	mounts  mountPoints // of its named pools
 }

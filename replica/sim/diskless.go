@@ -165,6 +165,7 @@ func (c *Cluster) ReplaceDisk(id uint64) (old *disk.Mem, err error) {
 	m := c.nodes[id-1]
 	c.copies++
 	empty := disk.NewMem(c.seed<<8 + 128 + c.copies)
+	empty.SetZFSReplay(m.onZFS)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	if err := c.Node(id).PrepareNewDisk(ctx, empty.FS()); err != nil {

@@ -30,6 +30,7 @@ const (
 // are recovered by force (mixedfaults_test.go), their files are damaged (mixeddamage_test.go), and their disks die
 // or stall, and are taken back (mixeddiskless_test.go). In some runs the volume is in a named pool or moves between pools (mixedpools_test.go), and those fail
 // (mixedpoolfaults_test.go) or change their disks (mixedpooldir_test.go).
+// Half of the nodes are on ZFS, whose replay can lose synced data.
 // A model of the bytes is compared with every read, with a rescue of every crashed disk and with what a
 // forced recovery serves (mixedrecovery_test.go). Replicas must have equal tables all the time, and equal objects in the end. The rare situations
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
@@ -206,6 +207,10 @@ func (m *mixed) startCluster(s *step) {
 	}, m.tables.watch(), m.watch.options())
 	if m.dataNodes == 2 {
 		m.c.addWitness(farWay)
+	}
+	for _, node := range m.c.nodes {
+		node.onZFS = s.oneIn("zfs", 2)
+		node.disk.SetZFSReplay(node.onZFS)
 	}
 	m.watch.c = m.c
 	m.watch.watchReferences()

@@ -61,7 +61,8 @@ func (w *workload) operations() []action {
 	return []action{
 		{"small-writes", 12, w.smallWrites}, {"large-write", 3, w.largeWrite}, {"deep-writes", 2, w.deepWrites},
 		{"unaligned-writes", 2, w.unalignedWrites}, {"writes-everywhere", 3, w.writesEverywhere},
-		{"copy-image", 4, w.copyImage}, {"discard", 2, w.discard}, {"resize", 1, w.resize}, {"read", 3, w.readSome},
+		{"copy-image", 4, w.copyImage}, {"discard", 2, w.discard}, {"reuse", 2, w.reuse},
+		{"resize", 1, w.resize}, {"read", 3, w.readSome},
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
 		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges}, {"snapshot-across", 2, w.snapshotAcross},
 		{"clone", clone, w.cloneSome}, {"remove-clone", removeClone, w.removeClone},
@@ -270,6 +271,15 @@ func (w *workload) discard() {
 	path, im := w.someImage()
 	off, n := w.blockRange(im, 2*mib)
 	w.change(path, im.written(off, make([]byte, n)), volume.Op{Kind: volume.Deallocate, Offset: uint64(off), Count: uint32(n)})
+}
+
+// reuse writes a range, discards it and writes it again, as for a guest's temporary file.
+func (w *workload) reuse() {
+	path, im := w.someImage()
+	off, n := w.blockRange(im, mib/2)
+	w.write(path, off, w.data(n))
+	w.change(path, im.written(off, make([]byte, n)), volume.Op{Kind: volume.Deallocate, Offset: uint64(off), Count: uint32(n)})
+	w.write(path, off, w.data(n))
 }
 
 // copyImage writes an image from its start, as a restore does, with some runs of zeros in its second half.

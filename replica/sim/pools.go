@@ -43,6 +43,7 @@ func (c *Cluster) newPoolDisk(id uint64) *poolDisk {
 	defer m.mu.Unlock()
 	number := 100*int(id) + len(m.all)
 	d := &poolDisk{Mem: disk.NewMem(c.seed<<16 + uint64(number))}
+	d.SetZFSReplay(c.nodes[id-1].onZFS)
 	c.nodes[id-1].trouble.set(func(t *trouble) { d.trouble.indirectWrite = t.indirectWrite })
 	d.OnOp(func(op, name string, off, n int64) error {
 		_, name, _ = strings.Cut(name, "/") // the pool's subdirectory, whose name is random

@@ -2,11 +2,8 @@ package filesystems
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
-	"io"
 	"maps"
-	"net"
 	"slices"
 
 	"trinas/agent/drill"
@@ -78,32 +75,13 @@ func (m *image) expect() {
 	}
 }
 
-// discard discards the whole image as a guest does, over NBD (the protocol's "fixed newstyle" handshake, NBD_CMD_TRIM).
+// discard discards the whole image as a guest does, over NBD.
 func (m *image) discard() {
 	m.t.Helper()
-	m.must(m.control.Activate(m.ctx, volumeName, m.name, 0))
-	at, err := m.control.Disk(m.ctx, volumeName, m.name)
+	d, err := m.first.OpenDisk(m.ctx, volumeName, m.name)
 	m.must(err)
-	conn, err := net.Dial("unix", at.Socket)
-	m.must(err)
-	defer conn.Close()
-	deadline, _ := m.ctx.Deadline()
-	m.must(conn.SetDeadline(deadline))
-	exchange := func(answerBytes int, fields ...any) []byte {
-		for _, f := range fields {
-			m.must(binary.Write(conn, binary.BigEndian, f))
-		}
-		answer := make([]byte, answerBytes)
-		_, err := io.ReadFull(conn, answer)
-		m.must(err)
-		return answer
-	}
-	const fixedNoZeros, optionExportName, requestMagic, commandTrim = 3, 1, 0x25609513, 4
-	exchange(18)
-	size := binary.BigEndian.Uint64(exchange(10, uint32(fixedNoZeros), []byte("IHAVEOPT"), uint32(optionExportName), uint32(len(at.Export)), []byte(at.Export)))
-	if errno := binary.BigEndian.Uint32(exchange(16, uint32(requestMagic), uint32(commandTrim), uint64(1), uint64(0), uint32(size))[4:]); errno != 0 {
-		m.t.Fatalf("discard of %s: error %d", m.name, errno)
-	}
+	defer d.Close()
+	m.must(d.Discard(0, d.SizeBytes))
 	for _, b := range m.want {
 		clear(b)
 	}

@@ -17,7 +17,8 @@ import (
 	"trinas/test/need"
 )
 
-// onZFS is a pool, named as the node, on one partition. An emulated machine is too slow for more than one agent.
+// onZFS is a pool, named as the node, on one partition. Filling it is slow in an emulated machine, so
+// there is only one agent.
 type onZFS struct {
 	partition   string
 	recommended bool // the datasets are as the manual says; else there is one with default properties

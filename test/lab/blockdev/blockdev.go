@@ -104,6 +104,13 @@ func (d *Device) Unreadable() int {
 	return len(d.unreadable)
 }
 
+// Unflushed counts the sectors that CutPower may undo.
+func (d *Device) Unflushed() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.flushed)
+}
+
 // CutPower undoes about half of the sectors that were written since the last flush. All later requests to
 // Path fail, so a file system that is still mounted there can do no harm.
 func (d *Device) CutPower(random *rand.Rand) (err error) {

@@ -31,6 +31,7 @@ type Options struct {
 	QEMU     []string // more arguments of QEMU
 
 	MemoryMiB int // 0: 128
+	Slowdown  int // how many times slower than the real one its clock runs; 0: 1
 }
 
 // Machine is one QEMU process.
@@ -61,7 +62,7 @@ func (i *Image) Start(ctx context.Context, host *lab.Host, opt Options) (*Machin
 		"-M", "microvm,acpi=on,accel=tcg", "-cpu", "max", "-m", memory(cmp.Or(opt.MemoryMiB, defaultMemoryMiB)), "-nodefaults", "-no-user-config",
 		"-display", "none", "-no-reboot", "-kernel", i.kernel, "-initrd", i.initrd,
 		// Of the kernel's log only a panic: the rest would come in between the program's lines.
-		"-append", fmt.Sprintf("console=ttyS0 loglevel=1 panic=-1 mitigations=off edd=off tsc_early_khz=%d %s", khz, opt.Args),
+		"-append", fmt.Sprintf("console=ttyS0 loglevel=1 panic=-1 mitigations=off edd=off tsc_early_khz=%d %s", khz*max(opt.Slowdown, 1), opt.Args),
 		"-chardev", "socket,id=tty,path=" + serial, "-serial", "chardev:tty",
 		"-qmp", "unix:" + control + ",server=on,wait=off",
 	}

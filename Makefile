@@ -18,6 +18,9 @@ PREFIX ?= /usr/local
 # The commits of releases 0.2.0 to 0.6.0, whose exported Go names must keep working.
 RELEASES = daec1dc 7c4ed1d 53e7152a 61f7647d 6617545f
 
+# The Debian release whose backports have the newest OpenZFS.
+NEWEST_DEBIAN ?= trixie
+
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
 	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
@@ -53,12 +56,13 @@ E2E_PACKAGES   = iproute2 procps util-linux $(UML_PACKAGES) mount nfs-common nfs
 PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
+POWER_PACKAGES = $(ZFS_PACKAGES) mount e2fsprogs xfsprogs btrfs-progs lvm2
 POINTS_PACKAGES = guestfish libguestfs-xfs ntfs-3g iproute2 kmod xz-utils
 APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -193,10 +197,21 @@ points-test: ## trinas points mount, with libguestfs and real images (as root)
 	mkdir -p /lib/modules # supermin fails without it, although it takes its modules from build/kernel
 	POINTS_KERNEL=$(CURDIR)/build/kernel $(GO_TEST) -v -run TestPointsMount ./test/lab
 
-zfs-test: ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
+# Compiling ZFS is slow, so these stay until they are removed.
+build/zfs build/zfs-$(NEWEST_DEBIAN):
 	packaging/deps.sh $(ZFS_PACKAGES)
-	test -d build/zfs || nice test/filesystems/zfs-build.sh build/zfs
-	CGO_ENABLED=0 $(GO) build -o build/trinas-static ./agent
+	nice test/filesystems/zfs-build.sh $@ $(word 2,$(subst -, ,$@))
+
+build/trinas-static: FORCE
+	CGO_ENABLED=0 $(GO) build -o $@ ./agent
+
+power-cuts: build/trinas-static build/zfs build/zfs-$(NEWEST_DEBIAN) ## power cuts of three agents on ZFS, ext4, XFS, btrfs and LVM-thin (as root; POWER_FLAGS="-seed 7")
+	packaging/deps.sh $(POWER_PACKAGES)
+	CGO_ENABLED=0 $(GO) build -o build/powercut ./test/powercut
+	build/powercut -binary build/trinas-static -kernel build/zfs -newest build/zfs-$(NEWEST_DEBIAN) $(POWER_FLAGS)
+
+zfs-test: build/trinas-static build/zfs ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
+	packaging/deps.sh $(ZFS_PACKAGES)
 	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas-static $(ZFS_FLAGS)
 
 proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
@@ -344,7 +359,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 ##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(ZFS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

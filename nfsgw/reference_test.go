@@ -279,7 +279,6 @@ var differences = []difference{
 	{nfs.NFSProcedureRead, "directory", statuses{statusIsDir}, statuses{statusOK, statusIO}, "3.3.6: only files can be read; 2.6 has a status for a directory"},
 	{nfs.NFSProcedureWrite, "directory", statuses{statusIsDir}, statuses{statusInvalid}, "3.3.7 names INVAL; the gateway gives the more exact status of 2.6"},
 	{nfs.NFSProcedureCommit, "directory", statuses{statusIsDir}, statuses{statusOK}, "3.3.21: only files can be committed"},
-	{nfs.NFSProcedureRemove, "directory", statuses{statusIsDir}, statuses{statusOK, statusIO}, "3.3.12: a server may refuse a directory, and go-nfs does not"},
 	{nfs.NFSProcedureRmDir, "file", statuses{statusNotDir}, statuses{statusOK}, "3.3.13: RMDIR removes directories, and go-nfs also files"},
 	{nfs.NFSProcedureRmDir, "directory", statuses{statusNotEmpty}, statuses{statusIO}, "2.6: IO is for hard errors, such as a disk's"},
 	{nfs.NFSProcedureRename, "", statuses{statusInvalid, statusIsDir, statusNotDir, statusNotEmpty}, statuses{statusIO}, "2.6: the same"},

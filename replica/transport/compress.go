@@ -63,6 +63,7 @@ func (z *compressor) pack(payload []byte) []byte {
 	if most := s2.MaxEncodedLen(len(payload)); cap(z.buf)-len(z.buf) < most {
 		z.buf = make([]byte, 0, max(most, flushBytes)) // earlier results keep the old memory
 	}
+	//lint:ignore SA1019 S2 is the format that released agents read.
 	block := s2.Encode(z.buf[len(z.buf):cap(z.buf)], payload)
 	if len(block) > len(payload)/8*7 {
 		return nil

@@ -109,6 +109,7 @@ func compressedFrame(blocks ...[]byte) []byte {
 
 // Goal: a small frame cannot make the receiver allocate more than a frame may have.
 func TestCompression_UnpackedSizeIsBounded(t *testing.T) {
+	//lint:ignore SA1019 S2 is the format that released agents read.
 	half := s2.Encode(nil, make([]byte, MaxFrameBytes/2))
 	if m, size, err := decodeFrame(compressedFrame(half)); err != nil || len(m.Raft.Entries[0].Data) != MaxFrameBytes/2 || size < MaxFrameBytes/2 {
 		t.Fatalf("a frame of %d bytes: %v", size, err)

@@ -33,8 +33,22 @@ const leastBytes = 1 << 20
 // disconnected. It is not reading, so it would not notice otherwise.
 const hangUpCheckPeriod = time.Second
 
-// admit waits until the budgets have space for a request of n bytes, and reserves it.
+// admit reserves n bytes for a request, unless Stop was called before the budgets had the space.
 func (c *Conn) admit(n int64) error {
+	if err := c.reserve(n); err != nil {
+		return err
+	}
+	select {
+	case <-c.stop:
+		c.budget.release(n)
+		return errStopped
+	default:
+		return nil
+	}
+}
+
+// reserve waits until the budgets have space for a request of n bytes, and takes it.
+func (c *Conn) reserve(n int64) error {
 	usual := n <= budgetFor(int(c.info.MaxPayload))
 	if c.budget.try(n, usual) {
 		return nil

@@ -164,3 +164,14 @@ func TestInNamespace_Concurrent(t *testing.T) {
 	}
 	visitors.Wait()
 }
+
+// Goal: an agent of the lab cannot reach the sockets in the machine's /run, such as that of rpcbind.
+func TestNode_HidesRun(t *testing.T) {
+	t.Parallel()
+	u := newPlay(t, time.Minute, Options{})
+	n := u.lab.Nodes[0]
+	u.startAll(n)
+	if found, err := os.ReadDir(fmt.Sprintf("/proc/%d/root/run", n.PID())); err != nil || len(found) > 0 {
+		t.Errorf("the agent finds %v in /run: %v", found, err)
+	}
+}

@@ -144,6 +144,11 @@ func (n *Node) AwaitStart(ctx context.Context) error {
 	})
 }
 
+// agentScript runs in the mount namespace that ip-netns(8) creates. It hides the machine's /run: through
+// rpcbind's socket there, the agent would take over and then delete the registrations of an installed
+// trinas. SYSTEMD_EXEC_PID tells the agent that it is started again when it is killed (see Supervise).
+const agentScript = `mount --no-mtab -t tmpfs tmpfs /run && SYSTEMD_EXEC_PID=$$ exec "$0" agent "$@"`
+
 // Launch starts the agent and does not wait for anything.
 func (n *Node) Launch(ctx context.Context) error {
 	if n.Running() {
@@ -157,13 +162,11 @@ func (n *Node) Launch(ctx context.Context) error {
 	if err := n.placeDisks(ctx); err != nil {
 		return err
 	}
-	// Not with ctx: only Kill and Close end an agent. The agent is told that it is started again when it
-	// is killed, as systemd does (see Supervise).
-	args := []string{"-c", `SYSTEMD_EXEC_PID=$$ exec "$0" agent "$@"`, n.binary, "--config", n.configFile()}
+	args := []string{"-c", agentScript, n.binary, "--config", n.configFile()}
 	if n.profiles {
 		args = append(args, "--pprof", profileAddress)
 	}
-	cmd := n.Command(context.WithoutCancel(ctx), "sh", args...)
+	cmd := n.Command(context.WithoutCancel(ctx), "sh", args...) // only Kill and Close end an agent
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("node %s: start the agent: %w", n.Name, err)

@@ -1,6 +1,7 @@
 // Command demo shows what trinas is for: three agents keep a real disk image alive through the
 // loss of the primary. Every agent is a process of its own, in a network namespace of its own; the
-// image goes in and out by QEMU's NFS client; everything that was acknowledged is checked.
+// image goes in and out by qemu-img over NBD, beside writes over NFS; everything that was
+// acknowledged is checked.
 //
 // It must never say PASS without having checked, and never leave a process or namespace behind.
 package main
@@ -27,6 +28,7 @@ func run() int {
 	binary := flag.String("binary", "build/trinas", "the trinas program")
 	dir := flag.String("dir", "", "where the agents' data go: a folder on a disk (default /var/tmp)")
 	keep := flag.Bool("keep", false, "keep the agents' data and logs also when all is well")
+	nfs := flag.Bool("nfs", false, "copy the image by QEMU's NFS client, which Proxmox's QEMU lacks")
 	flag.Parse()
 
 	if status, done, err := lab.Private(); done || err != nil {
@@ -40,14 +42,14 @@ func run() int {
 	ctx, cancel := context.WithTimeoutCause(signalled, limit, fmt.Errorf("not done within %v", limit))
 	defer cancel()
 
-	if err := lab.Need("ip", "qemu-img", "mke2fs", "e2fsck"); err != nil {
+	if err := lab.Need("ip", "mount", "qemu-img", "mke2fs", "e2fsck"); err != nil {
 		return fail(err)
 	}
 	l, err := lab.Open(ctx, lab.Options{Binary: *binary, Dir: *dir, Nodes: 3})
 	if err != nil {
 		return fail(err)
 	}
-	p := newPlay(l, os.Stdout)
+	p := newPlay(l, *nfs, os.Stdout)
 	err = errors.Join(p.perform(ctx), l.Close())
 	if ctx.Err() != nil {
 		err = errors.Join(context.Cause(ctx), err)

@@ -9,9 +9,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/willscott/go-nfs"
-
-	"trinas/agent/drill"
 	"trinas/replica"
 	"trinas/test/lab"
 )
@@ -31,6 +28,7 @@ const (
 // play is one performance of the demo.
 type play struct {
 	lab    *lab.Lab
+	nfs    bool // QEMU uses its NFS client instead of NBD
 	out    io.Writer
 	start  time.Time
 	image  *image
@@ -39,8 +37,8 @@ type play struct {
 	report report
 }
 
-func newPlay(l *lab.Lab, out io.Writer) *play {
-	p := &play{lab: l, out: out, start: time.Now()}
+func newPlay(l *lab.Lab, nfs bool, out io.Writer) *play {
+	p := &play{lab: l, nfs: nfs, out: out, start: time.Now()}
 	p.writer = lab.NewWriter(l.Nodes[1].File(volume, writerFile, true), writerSlots, blockBytes)
 	for _, n := range l.Nodes {
 		p.probes = append(p.probes, newProbe(n, volume))
@@ -106,16 +104,36 @@ func (p *play) prepare(ctx context.Context) error {
 		return err
 	}
 	p.say("three agents, volume %q UpToDate on each, primary %s", volume, p.lab.Nodes[2].Name)
-	return nil
+	target, err := p.lab.Nodes[0].OpenImages(ctx, volume, imageName)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	return target.Truncate(ctx, imageBytes)
+}
+
+// imageOn returns the name by which qemu-img on a node opens the image in the volume.
+func (p *play) imageOn(ctx context.Context, n *lab.Node) (string, error) {
+	if p.nfs {
+		return n.URL("/"+volume, imageName), nil
+	}
+	return n.QEMUDisk(ctx, volume, imageName)
 }
 
 // disturb kills the primary in the middle of a copy, lets it come back, and later stops a primary
 // as an admin would.
 func (p *play) disturb(ctx context.Context) error {
 	n1, n3 := p.lab.Nodes[0], p.lab.Nodes[2]
+	target, err := p.imageOn(ctx, n1)
+	if err != nil {
+		return err
+	}
 	begun := time.Now()
 	copied := make(chan error, 1)
-	go func() { copied <- n1.Convert(ctx, p.image.path, n1.URL("/"+volume, imageName)) }()
+	go func() {
+		_, err := n1.Output(ctx, "qemu-img", "convert", "-n", "--target-is-zero", "-f", "raw", "-O", "raw", p.image.path, target)
+		copied <- err
+	}()
 	if err := p.awaitCopied(ctx, n1, p.image.allocatedBytes/2, copied); err != nil {
 		return err
 	}
@@ -144,10 +162,10 @@ func (p *play) awaitCopied(ctx context.Context, n *lab.Node, bytes int64, copied
 	defer tick.Stop()
 	for {
 		attr, err := file.Attr(ctx)
-		if err != nil && !drill.IsStatus(err, nfs.NFSStatusNoEnt) {
+		if err != nil {
 			return err
 		}
-		if err == nil && int64(attr.Used) >= bytes {
+		if int64(attr.Used) >= bytes {
 			p.say("%d MiB copied in through %s: the primary dies now", attr.Used>>20, n.Name)
 			return nil
 		}
@@ -218,7 +236,11 @@ func (p *play) killPrimary(ctx context.Context) error {
 // readBack copies the image out through a node and compares.
 func (p *play) readBack(ctx context.Context, n *lab.Node) error {
 	back := filepath.Join(p.lab.Dir, "back.img")
-	if err := n.Convert(ctx, n.URL("/"+volume, imageName), back); err != nil {
+	source, err := p.imageOn(ctx, n)
+	if err != nil {
+		return err
+	}
+	if err := n.Convert(ctx, source, back); err != nil {
 		return fmt.Errorf("read back through %s: %w", n.Name, err)
 	}
 	if err := p.image.verify(ctx, back); err != nil {

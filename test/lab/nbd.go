@@ -3,10 +3,13 @@ package lab
 import (
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
 	"syscall"
+
+	"trinas/agent/control"
 )
 
 // Values of the NBD protocol.
@@ -25,12 +28,30 @@ type Disk struct {
 	conn net.Conn
 }
 
+// QEMUDisk activates an image on the node, and returns the name by which QEMU's programs open it over
+// NBD. Like a guest, they reconnect when the agent restarts.
+func (n *Node) QEMUDisk(ctx context.Context, volume, path string) (string, error) {
+	at, err := n.activateDisk(ctx, volume, path)
+	if err != nil {
+		return "", err
+	}
+	options, err := json.Marshal(map[string]any{
+		"file.driver": "nbd", "file.server.type": "unix", "file.server.path": at.Socket, "file.export": at.Export,
+		"file.reconnect-delay": int(startTimeout.Seconds()),
+	})
+	return "json:" + string(options), err
+}
+
+func (n *Node) activateDisk(ctx context.Context, volume, path string) (control.Disk, error) {
+	if err := n.Activate(ctx, volume, path); err != nil {
+		return control.Disk{}, err
+	}
+	return n.control.Disk(ctx, volume, path)
+}
+
 // OpenDisk activates an image on the node, and connects to it. ctx's deadline applies to all requests.
 func (n *Node) OpenDisk(ctx context.Context, volume, path string) (*Disk, error) {
-	if err := n.Activate(ctx, volume, path); err != nil {
-		return nil, err
-	}
-	at, err := n.control.Disk(ctx, volume, path)
+	at, err := n.activateDisk(ctx, volume, path)
 	if err != nil {
 		return nil, err
 	}

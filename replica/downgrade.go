@@ -13,7 +13,7 @@ import (
 )
 
 // This file prepares a node for an older release. That release replays only the log after the last
-// checkpoint. So the node first stops newer operations (peers/hold.go), and then takes a checkpoint
+// checkpoint. So the node first stops newer operations (peers/limit.go), and then takes a checkpoint
 // that covers those in its log. For a release up to 0.5.0, its replicas also change back to CRC checksums
 // (local/checksums.go).
 
@@ -73,7 +73,7 @@ func (n *Node) PrepareDowngrade(release string) (Downgrade, error) {
 		d = n.advanceDowngrade(to)
 	}
 	if len(d.Obstacles) > 0 {
-		n.peers.EndHold()
+		n.peers.EndLimit()
 	}
 	return d, nil
 }
@@ -121,12 +121,12 @@ func featureOfClusterState(s *cluster.State) string {
 
 // advanceDowngrade takes the next step towards a log that the release can replay.
 func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
-	if n.peers.HoldOps(to.ops, to.knowsXXH3()) {
+	if n.peers.LimitOps(to.ops, to.knowsXXH3()) {
 		n.log.Info("this node is being prepared for a downgrade, and its volumes use no newer operations until it restarts",
 			"event", "downgrade-begun", "release", to.name)
 		n.supervisor.ResetCheckpointRound()
 	}
-	if unaware := n.peers.UnawareOfHold(); len(unaware) > 0 {
+	if unaware := n.peers.UnawareOfLimit(); len(unaware) > 0 {
 		n.supervisor.ResetCheckpointRound() // that node may have proposed a newer operation since
 		return Downgrade{WaitsFor: fmt.Sprintf("node %s to learn of the downgrade", n.cluster.NodeName(unaware[0]))}
 	}

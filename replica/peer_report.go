@@ -24,7 +24,7 @@ func (n *Node) Gather(ctx context.Context) { n.peers.GatherPatiently(ctx) }
 
 func (n *Node) answerStatus(from uint64, reply []byte) ([]byte, error) {
 	r := n.ownReport()
-	n.peers.ApplyHold(&r, from)
+	n.peers.ApplyLimit(&r, from)
 	if n.peers.IsWitness(from) {
 		r.ForWitness()
 	}

@@ -36,7 +36,7 @@ func (n *Node) Transfer(ctx context.Context, name, node string) error {
 	}
 	var to uint64
 	if node != "" {
-		// Only a refusal needs the current state, and so a majority of the cluster.
+		// Before refusing, check that our copy of the cluster state is current. That needs a majority.
 		if !slices.Contains(n.cluster.NodeNames(v.Replicas), node) {
 			if s, v, err = n.cluster.CurrentVolume(ctx, name); err != nil {
 				return err

@@ -360,7 +360,7 @@ func (g *Group) send(m *raftpb.Message) {
 
 func (g *Group) enqueue(to uint64, m transport.Message) { g.outbox[to] = append(g.outbox[to], m) }
 
-// Leads reports whether this member is the leader. Raft loop owner only.
+// Leads reports whether this member is the leader. Any goroutine may call it.
 func (g *Group) Leads() bool { return g.view.Load().Leader == g.self }
 
 // noteView publishes a new View when the leader or term changes. If this member's leadership has

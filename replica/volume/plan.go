@@ -105,7 +105,7 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 		if (r.off|r.end)%disk.BlockBytes != 0 && s.op.Kind == Write {
 			v.prefetchEdges(&s.op)
 		}
-		if r.large && s.leaveSpaceFor(r) && (!v.slowFlush.Load() || s.isInLongRun(r)) && wanted() {
+		if r.large && s.isInUndisturbedStream(r) && (!v.slowFlush.Load() || s.isInLongRun(r)) && wanted() {
 			if d := v.planWrite(e, r); d != nil {
 				s.waiting, planned = append(s.waiting, d), append(planned, d)
 			}
@@ -137,9 +137,9 @@ func (s *indirectWrites) makePlace(index uint64) {
 	s.last = index
 }
 
-// leaveSpaceFor reports whether the entries before a write leave its blocks unchanged, and whether enough of
-// them are large.
-func (s *indirectWrites) leaveSpaceFor(r footprint) bool {
+// isInUndisturbedStream reports whether the entries before a write leave its blocks unchanged, and
+// whether enough of them are large.
+func (s *indirectWrites) isInUndisturbedStream(r footprint) bool {
 	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) {
 		return false
 	}

@@ -30,8 +30,8 @@ const (
 
 func parkedName(id uint64) string { return fmt.Sprintf("%s/%016x", parkedDir, id) }
 
-// invalidName is the name of a parked log while it is written or removed.
-func invalidName(id uint64) string { return parkedName(id) + ".new" }
+// temporaryName is the name of a parked log while it is written or removed.
+func temporaryName(id uint64) string { return parkedName(id) + ".new" }
 
 // Park moves the entries of a group out of this log, and returns once that is durable. Nothing may use
 // the group from now until Unpark or DropParked has succeeded.
@@ -42,7 +42,7 @@ func (l *Log) Park(id uint64) error {
 	g := l.Group(id)
 	l.hasParked.Store(true)
 	if err := l.writeParked(g); err != nil {
-		return errors.Join(fmt.Errorf("park the log entries in %s: %w", l.fs.Path(parkedName(id)), err), l.fs.RemoveAll(invalidName(id)))
+		return errors.Join(fmt.Errorf("park the log entries in %s: %w", l.fs.Path(parkedName(id)), err), l.fs.RemoveAll(temporaryName(id)))
 	}
 	last, _ := g.LastIndex()
 	term, err := g.Term(last)
@@ -53,7 +53,7 @@ func (l *Log) Park(id uint64) error {
 }
 
 func (l *Log) writeParked(g *Group) error {
-	temp := invalidName(g.id)
+	temp := temporaryName(g.id)
 	if err := l.fs.RemoveAll(temp); err != nil {
 		return err
 	}
@@ -135,15 +135,15 @@ func (l *Log) DropParked(id uint64) error {
 	if !l.hasParked.Load() {
 		return nil
 	}
-	err := l.fs.RemoveAll(invalidName(id))
+	err := l.fs.RemoveAll(temporaryName(id))
 	if err == nil {
-		err = l.fs.Rename(parkedName(id), invalidName(id))
+		err = l.fs.Rename(parkedName(id), temporaryName(id))
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) { // an earlier run may not have synced the rename
 		err = l.fs.SyncDir(parkedDir)
 	}
 	if err == nil {
-		err = l.fs.RemoveAll(invalidName(id))
+		err = l.fs.RemoveAll(temporaryName(id))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove %s: %w", l.fs.Path(parkedName(id)), err)

@@ -2,7 +2,7 @@
 //
 // A node that was removed while it was down does not know of its removal. Two such nodes could form
 // the old cluster again and serve its data. So any member that a removed node reaches notifies it
-// (Farewell), and the node stops before it has voted (votehold.go). The stop is permanent,
+// (Farewell), and the node stops before it has voted (votedelay.go). The stop is permanent,
 // because every later start finds datadir.RemovedFile. The node's data is kept.
 //
 // A regular removal is committed to the cluster log and is always obeyed. But nodes that were
@@ -57,7 +57,7 @@ type Config struct {
 // Guard sends and obeys removal notices.
 type Guard struct {
 	Config
-	hold      voteHold
+	votes     voteDelay
 	split     splitNotes
 	judging   sync.Mutex // held while deciding whether to accept an eviction
 	dismissal sync.Once
@@ -65,7 +65,7 @@ type Guard struct {
 }
 
 // New returns a guard that holds votes back.
-func New(c Config) *Guard { return &Guard{Config: c, hold: voteHold{next: c.Next}} }
+func New(c Config) *Guard { return &Guard{Config: c, votes: voteDelay{next: c.Next}} }
 
 // Evicted reports whether this node has accepted that it is no longer a member.
 func (gd *Guard) Evicted() bool { return gd.dismissed.Load() }

@@ -51,7 +51,7 @@ func (sv *Supervisor) openVolumes() {
 		}
 	}
 	sv.mu.RLock()
-	broken := slices.DeleteFunc(slices.Sorted(maps.Keys(sv.failed)), func(id volume.ID) bool { return wanted[uint64(id)] || sv.heldForRebuild(id) })
+	broken := slices.DeleteFunc(slices.Sorted(maps.Keys(sv.failed)), func(id volume.ID) bool { return wanted[uint64(id)] || sv.isBeingRebuilt(id) })
 	sv.mu.RUnlock()
 	for _, id := range broken {
 		sv.mu.Lock()

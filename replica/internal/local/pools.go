@@ -74,7 +74,7 @@ func (sv *Supervisor) RebuildPool(ctx context.Context, name, path string, checkS
 // checkRefill returns an error unless a volume can do without the replica on a pool's old disk.
 func (sv *Supervisor) checkRefill(ctx context.Context, v *cluster.Volume) error {
 	sv.mu.RLock()
-	begun := sv.heldForRebuild(v.ID)
+	begun := sv.isBeingRebuilt(v.ID)
 	sv.mu.RUnlock()
 	switch {
 	case begun:

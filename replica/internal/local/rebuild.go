@@ -53,9 +53,9 @@ func (sv *Supervisor) rebuildOf(id volume.ID) (r rebuild, ok bool) {
 	return rebuild{}, false
 }
 
-// heldForRebuild reports whether a replica must not be opened or reopened because a rebuild is still
+// isBeingRebuilt reports whether a replica must not be opened or reopened because a rebuild is still
 // replacing the old copy. The caller holds mu.
-func (sv *Supervisor) heldForRebuild(id volume.ID) bool {
+func (sv *Supervisor) isBeingRebuilt(id volume.ID) bool {
 	r := sv.rebuilds[id]
 	return r != nil && (r.Stage != stageReturn || !r.opened)
 }
@@ -68,7 +68,7 @@ func (sv *Supervisor) mayOpen(id volume.ID, index uint64) bool {
 	switch r := sv.rebuilds[id]; {
 	case sv.Replicas.Get(uint64(id)) != nil:
 		return false
-	case !sv.heldForRebuild(id):
+	case !sv.isBeingRebuilt(id):
 		return sv.failed[id] == nil
 	case r.Stage == stageReturn && index >= r.After:
 		r.opened = true
@@ -90,7 +90,7 @@ func (sv *Supervisor) Rebuild(ctx context.Context, name string, discard bool) er
 	}
 	index, _ := sv.Cluster.Applied()
 	sv.mu.RLock()
-	under, b := sv.heldForRebuild(v.ID), sv.failed[v.ID]
+	under, b := sv.isBeingRebuilt(v.ID), sv.failed[v.ID]
 	sv.mu.RUnlock()
 	if under {
 		return nil
@@ -101,7 +101,7 @@ func (sv *Supervisor) Rebuild(ctx context.Context, name string, discard bool) er
 	r := &rebuild{After: index, Discard: discard, Began: time.Now().UnixNano()}
 	sv.mu.Lock()
 	last := sv.rebuilds[v.ID]
-	if sv.heldForRebuild(v.ID) || last != nil && last.ending || sv.failed[v.ID] != b {
+	if sv.isBeingRebuilt(v.ID) || last != nil && last.ending || sv.failed[v.ID] != b {
 		sv.mu.Unlock()
 		return fmt.Errorf("the replica of volume %q changed its state meanwhile; see trinas status, then try again", name)
 	}

@@ -74,7 +74,7 @@ func (sv *Supervisor) retryFailed() {
 		if slices.Contains(blocked, id) && !errors.Is(b.err, group.ErrOtherHistory) && !errors.Is(b.err, volume.ErrDamaged) {
 			need = diskhealth.MajorityNeeds
 		}
-		if !sv.heldForRebuild(id) && (now >= b.next || b.retry.IsNeeded(now, need)) {
+		if !sv.isBeingRebuilt(id) && (now >= b.next || b.retry.IsNeeded(now, need)) {
 			due = append(due, id)
 		}
 	}
@@ -115,7 +115,7 @@ func (sv *Supervisor) reopen(id volume.ID) {
 		return // the node is stopping
 	}
 	sv.mu.Lock()
-	if sv.heldForRebuild(id) { // a rebuild has begun since the probe
+	if sv.isBeingRebuilt(id) { // a rebuild has begun since the probe
 		sv.mu.Unlock()
 		return
 	}
@@ -171,7 +171,7 @@ func (sv *Supervisor) Retry(ctx context.Context, name string) error {
 		return err
 	}
 	sv.mu.Lock()
-	b, rebuilding := sv.failed[v.ID], sv.heldForRebuild(v.ID)
+	b, rebuilding := sv.failed[v.ID], sv.isBeingRebuilt(v.ID)
 	if b != nil {
 		b.next = 0
 	}

@@ -44,7 +44,7 @@ type Table struct {
 	cache     reportCache
 	witnesses atomic.Pointer[[]uint64] // the peers that are witnesses
 	ownClock  ownClock
-	hold      atomic.Pointer[hold] // nil unless this node is prepared for a downgrade
+	limit     atomic.Pointer[opsLimit] // nil unless this node is prepared for a downgrade
 }
 
 // New returns a table that has no reports yet.

@@ -23,7 +23,7 @@ const (
 	tableTimeout = 5 * time.Minute
 )
 
-// pass is a verification that is running on this leader. Without progress, it is a single repair.
+// pass is a verification that is running on this leader. For a single repair, the field progress is nil.
 type pass struct {
 	*progress
 	vf    *Verifier

@@ -10,31 +10,31 @@ import (
 	"trinas/replica/transport"
 )
 
-// maxVoteHold bounds how long votes are held. After that the node stops waiting for hosts that do
+// maxVoteDelay bounds how long votes are delayed. After that the node stops waiting for hosts that do
 // not respond.
-const maxVoteHold = 5 * time.Second
+const maxVoteDelay = 5 * time.Second
 
-// voteHold holds back vote messages after a start, until this node has tried once to reach every peer.
+// voteDelay delays vote messages after a start, until this node has tried once to reach every peer.
 // One of the peers may notify it that it is no longer a member. Without this delay, two removed nodes
 // could elect each other.
-type voteHold struct {
+type voteDelay struct {
 	next func(to uint64, ms []transport.Message) (dropped bool)
 
-	over atomic.Bool // written with mu held
+	over atomic.Bool // written with mu delayed
 
 	mu sync.Mutex
-	// held is bounded by the number of groups and nodes, because a message replaces an earlier one
+	// delayed is bounded by the number of groups and nodes, because a message replaces an earlier one
 	// with the same recipient, group and type.
-	held []heldVote
+	delayed []delayedVote
 }
 
-type heldVote struct {
+type delayedVote struct {
 	to uint64
 	m  transport.Message
 }
 
 // Send holds vote messages until end is called.
-func (t *voteHold) Send(to uint64, ms []transport.Message) (dropped bool) {
+func (t *voteDelay) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if t.over.Load() {
 		return t.next(to, ms)
 	}
@@ -44,10 +44,10 @@ func (t *voteHold) Send(to uint64, ms []transport.Message) (dropped bool) {
 			if !group.IsVote(m.Raft) {
 				return false
 			}
-			t.held = slices.DeleteFunc(t.held, func(h heldVote) bool {
+			t.delayed = slices.DeleteFunc(t.delayed, func(h delayedVote) bool {
 				return h.to == to && h.m.Group == m.Group && h.m.Raft.GetType() == m.Raft.GetType()
 			})
-			t.held = append(t.held, heldVote{to, m})
+			t.delayed = append(t.delayed, delayedVote{to, m})
 			return true
 		})
 	}
@@ -58,24 +58,24 @@ func (t *voteHold) Send(to uint64, ms []transport.Message) (dropped bool) {
 	return t.next(to, ms)
 }
 
-// end stops holding votes and sends the held ones.
-func (t *voteHold) end() {
+// end stops holding votes and sends the delayed ones.
+func (t *voteDelay) end() {
 	t.mu.Lock()
 	t.over.Store(true)
-	held := t.held
-	t.held = nil
+	delayed := t.delayed
+	t.delayed = nil
 	t.mu.Unlock()
-	for _, h := range held {
+	for _, h := range delayed {
 		t.next(h.to, []transport.Message{h.m})
 	}
 }
 
-// ReleaseVotes ends the hold once every peer has been dialed, successfully or not, or after
-// maxVoteHold. If this node was notified of its removal, the votes are never sent.
+// ReleaseVotes ends the delay once every peer has been dialed, successfully or not, or after
+// maxVoteDelay. If this node was notified of its removal, the votes are never sent.
 func (gd *Guard) ReleaseVotes() {
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for began := gd.Clock(); gd.Clock()-began < maxVoteHold; {
+	for began := gd.Clock(); gd.Clock()-began < maxVoteDelay; {
 		all := true
 		for _, id := range gd.Peers.IDs() {
 			all = all && gd.Net.Tried(id)
@@ -90,9 +90,9 @@ func (gd *Guard) ReleaseVotes() {
 		}
 	}
 	if !gd.dismissed.Load() {
-		gd.hold.end()
+		gd.votes.end()
 	}
 }
 
 // Send passes Raft messages to Config.Next. It holds votes back until ReleaseVotes has returned.
-func (gd *Guard) Send(to uint64, ms []transport.Message) (dropped bool) { return gd.hold.Send(to, ms) }
+func (gd *Guard) Send(to uint64, ms []transport.Message) (dropped bool) { return gd.votes.Send(to, ms) }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -233,12 +232,6 @@ func TestCloned(t *testing.T) {
 	t.Logf("status:\n%s", status)
 	events, err := n1.control.Events(ctx, began)
 	u.must(err)
-	// The tests share one disk. If that is slow, the nodes say so and hand over, whatever the copy does.
-	if slices.ContainsFunc(events.Events, func(e control.Event) bool { return e.Event == "log-slow" }) {
-		events.Events = slices.DeleteFunc(events.Events, func(e control.Event) bool {
-			return slices.Contains([]string{"log-slow", "log-fast", "primary"}, e.Event)
-		})
-	}
 	twice := 0
 	for _, e := range events.Events {
 		t.Logf("event %s %s: %s", e.Event, e.Nodes, e.Text)

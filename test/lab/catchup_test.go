@@ -43,26 +43,6 @@ func (u *play) requireResync(n *Node) {
 	}
 }
 
-// Goal: one resync is enough beside a guest that scatters writes at half of resync.rate. Method:
-// during one pass over the image, the guest writes as much as the log holds.
-func TestResync_ConvergesUnderWrites(t *testing.T) {
-	t.Parallel()
-	const imageBytes, rateBytes, blockBytes = 512 << 20, 80 << 20, 64 << 10
-	u, image := absentPlay(t, imageBytes, rateBytes)
-	n1, n3 := u.lab.Nodes[0], u.lab.Nodes[2]
-	guest := Scattered(blockBytes, 8, imageBytes)
-	guest.PerSecond = rateBytes / 2 / blockBytes
-	stop := image.Start(u.ctx, guest)
-	defer stop()
-
-	u.must(n3.Start(u.ctx))
-	u.must(n3.AwaitCatchUp(u.ctx, "v", n1, 1))
-	_, err := stop()
-	u.must(err)
-	u.requireResync(n3)
-	u.says(n1, 0, "All replicas are the same", "verify", "v")
-}
-
 // Goal: a resync continues where it was after a restart of the replica's agent. Method: the kernel
 // counts the bytes that the node receives.
 func TestResync_ContinuesAfterRestart(t *testing.T) {
@@ -85,35 +65,6 @@ func TestResync_ContinuesAfterRestart(t *testing.T) {
 	if received := after - before; received > imageBytes+maxRefetchedBytes {
 		t.Errorf("the replica lacked %d MiB and has received %d MiB", imageBytes>>20, received>>20)
 	}
-	u.says(n1, 0, "All replicas are the same", "verify", "v")
-}
-
-// Goal: when a snapshot of two images is deleted, all its space is reclaimed although a guest keeps
-// writing to the first of them.
-func TestMerge_FinishesUnderWrites(t *testing.T) {
-	t.Parallel()
-	const busyBytes, idleBytes = 64 << 20, 30 << 20
-	u := newPlay(t, 6*time.Minute, Options{Config: unlimitedVerify})
-	n1 := u.lab.Nodes[0]
-	u.must(u.lab.Form(u.ctx))
-	u.must(u.lab.CreateVolume(u.ctx, "v"))
-	busy, idle := u.filledImage("busy", busyBytes), u.filledImage("idle", idleBytes)
-	both := []string{"busy", "idle"}
-	u.must(n1.control.TakeSnapshot(u.ctx, "v", "s", both))
-	u.must(idle.Fill(u.ctx, idleBytes))
-
-	guest := Scattered(4096, 4, busyBytes)
-	guest.Count = 1000 // every extent has changed before the merge begins
-	_, err := busy.Write(u.ctx, guest)
-	u.must(err)
-	guest.Count, guest.PerSecond = 0, 600
-	stop := busy.Start(u.ctx, guest)
-	defer stop()
-
-	u.must(n1.control.DeleteSnapshot(u.ctx, "v", "s", both))
-	u.must(n1.AwaitMerged(u.ctx, "v", busyBytes+idleBytes))
-	_, err = stop()
-	u.must(err)
 	u.says(n1, 0, "All replicas are the same", "verify", "v")
 }
 

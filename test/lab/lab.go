@@ -337,12 +337,11 @@ func (n *Node) ReplicaState(ctx context.Context, volume, node string) (replica.R
 	return "", fmt.Errorf("volume %s has no replica on %s", volume, node)
 }
 
-// Await looks at a condition every PollInterval until it holds, or ctx ends, or the agent does.
+// Await checks a condition until it holds, or ctx ends, or the agent does. The pauses grow from
+// PollInterval to ten times that, but add at most a twentieth to a longer wait.
 // The error of an attempt is only told when the wait ends without success.
 func (n *Node) Await(ctx context.Context, what string, holds func(context.Context) (bool, error)) error {
-	tick := time.NewTicker(PollInterval)
-	defer tick.Stop()
-	for {
+	for began := time.Now(); ; {
 		ok, err := holds(ctx)
 		if ok {
 			return nil
@@ -352,7 +351,7 @@ func (n *Node) Await(ctx context.Context, what string, holds func(context.Contex
 			return errors.Join(fmt.Errorf("node %s: waiting for %s: %w", n.Name, what, ctx.Err()), err)
 		case <-n.ended():
 			return fmt.Errorf("node %s: waiting for %s: the agent has ended; see %s", n.Name, what, n.LogFile())
-		case <-tick.C:
+		case <-time.After(min(max(time.Since(began)/20, PollInterval), 10*PollInterval)):
 		}
 	}
 }

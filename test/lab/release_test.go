@@ -3,10 +3,7 @@ package lab
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"fmt"
-	"io"
-	"io/fs"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -162,44 +159,6 @@ func (u *play) checkHeld() {
 	}
 	image("rollback", "v", "now", heldImage, "--yes")
 	image("delete-snapshot", "v", "now", heldImage)
-}
-
-// inventory lists what a stopped node's disk has of volume v, as trinas rescue copies it out. The last entry of a log is not known to be committed.
-func inventory(ctx context.Context, t *testing.T, binary string, n *Node) string {
-	t.Helper()
-	dir := filepath.Join(t.TempDir(), "copy")
-	if out, err := exec.CommandContext(ctx, binary, "rescue", "copy", "--uncommitted", n.DataDir(), "v", dir).CombinedOutput(); err != nil {
-		t.Fatalf("rescue from %s: %v: %s", n.Name, err, out)
-	}
-	var b strings.Builder
-	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		var st syscall.Stat_t
-		if err := syscall.Lstat(path, &st); err != nil {
-			return err
-		}
-		content := ""
-		switch st.Mode & syscall.S_IFMT {
-		case syscall.S_IFLNK:
-			content, err = os.Readlink(path)
-		case syscall.S_IFREG:
-			var f *os.File
-			if f, err = os.Open(path); err == nil {
-				sum := sha256.New()
-				_, err = io.Copy(sum, f)
-				content = fmt.Sprintf("%d bytes %x", st.Size, sum.Sum(nil)[:8])
-				f.Close()
-			}
-		}
-		fmt.Fprintf(&b, "%q %o %s\n", strings.TrimPrefix(path, dir), st.Mode, content)
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b.String()
 }
 
 // record makes a store: with files of all kinds, some of them in the last checkpoint and some in the log alone, of agents that were killed.

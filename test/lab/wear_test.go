@@ -131,15 +131,14 @@ func TestWear(t *testing.T) {
 
 	u.must(exec.Command("fsfreeze", "--freeze", hdd).Run())
 	t.Cleanup(func() { _ = exec.Command("fsfreeze", "--unfreeze", hdd).Run() })
-	u.must(n1.Await(ctx, "the failure of the frozen pool", func(ctx context.Context) (bool, error) {
-		f := n2.File("bulk", "image", false)
-		defer f.Close()
-		brief, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		_ = f.Write(brief, []byte{1}, 0) // it blocks n1's replica
-		out, err := n1.CLI(ctx, "pool", "list")
-		return bytes.Contains(out, []byte("unavailable")), err
-	}))
+	// The pool fails only after two minutes, which TestPool_FailsAlone in replica/sim checks.
+	f := n2.File("bulk", "image", false)
+	defer f.Close()
+	brief, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if err := f.Write(brief, []byte{1}, 0); err == nil {
+		t.Error("the frozen pool does not block its replica")
+	}
 	write("v", mib, mib)
 	if d := u.wearOfN1(u.wearOfN1(0)[0].PeriodSec + 4)[0]; d.GuestBytes != mib {
 		t.Errorf("after a restart, and with a frozen pool, the data directory has %+v", d)

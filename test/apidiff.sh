@@ -27,7 +27,10 @@ for release; do
 	if [ ! -s "$old" ]; then
 		mkdir -p build "$work/$release"
 		git archive "$release" | tar -x -C "$work/$release"
-		(cd "$work/$release" && "$work/apidiff" -m -w "$work/old" trinas)
+		find "$work/$release/test" -name '*.go' ! -path '*/test/need/*' -delete # the product imports no others
+		# With the flags of need.ReleaseEnv, the upgrade tests reuse what this compiles.
+		flags="-trimpath -gcflags=all=-dwarf=false '-gcflags=trinas/...=-dwarf=false -l'"
+		(cd "$work/$release" && GOFLAGS=$flags "$work/apidiff" -m -w "$work/old" trinas)
 		mv "$work/old" "$old"
 	fi
 	"$work/apidiff" -m -incompatible "$old" "$work/new" >"$work/changes" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }

@@ -78,14 +78,13 @@ func checkProgram(t *testing.T, tree, program string) {
 	}
 }
 
-// runGo runs the go command in dir, and returns its standard output. In a release's directory it
-// uses the settings of test/lab, whose builds of the releases then share the cache.
+// runGo runs the go command in dir, and returns its standard output. An absolute dir is a release.
 func runGo(t *testing.T, dir string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command("go", args...)
 	cmd.Dir, cmd.Stderr = dir, t.Output()
 	if filepath.IsAbs(dir) {
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath")
+		cmd.Env = need.ReleaseEnv()
 	}
 	out, err := cmd.Output()
 	if err != nil {

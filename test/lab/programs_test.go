@@ -46,12 +46,10 @@ func programAt(t *testing.T, commit string) string {
 		return path
 	}
 	path := filepath.Join(programs.dir, "trinas"+commit)
-	// These are the package's settings, so the builds share Go's cache with make deb and make install.
-	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "./agent")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd := exec.Command("go", "build", "-o", path, "./agent")
 	cmd.Dir = "../.."
 	if commit != "" {
-		cmd.Dir = need.Sources(t, commit)
+		cmd.Dir, cmd.Env = need.Sources(t, commit), need.ReleaseEnv()
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v: %s", path, err, out)

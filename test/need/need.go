@@ -51,7 +51,7 @@ func record(line string) error {
 	return errors.Join(err, f.Close())
 }
 
-// LongRun skips a slow test under -short, which make test and make race use. make test-slow runs it.
+// LongRun skips a slow test under -short, which make test and make race use. .ci/run runs it.
 func LongRun(t testing.TB) {
 	t.Helper()
 	if testing.Short() {

@@ -2,11 +2,19 @@ package need
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 )
+
+// ReleaseEnv returns the environment for the go command in the Sources of a release. Compiling without
+// inlining takes half the time. test/apidiff.sh has the same flags, so each release is compiled once.
+func ReleaseEnv() []string {
+	return append(os.Environ(), "CGO_ENABLED=0",
+		"GOFLAGS=-trimpath -gcflags=all=-dwarf=false '-gcflags=trinas/...=-dwarf=false -l' -ldflags=-w")
+}
 
 // Sources returns a temporary directory with the sources of a commit.
 func Sources(t testing.TB, commit string) string {

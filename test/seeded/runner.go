@@ -35,12 +35,21 @@ func newRunner(ctx context.Context, root, dir string, out io.Writer) (*runner, e
 		return nil, err
 	}
 	r := &runner{ctx: ctx, root: root, dir: dir, out: out, limit: 10 * time.Minute}
-	goRoot, err := r.goCommand(nil, "env", "GOROOT")
+	cmd := exec.CommandContext(ctx, "go", "env", "GOROOT")
+	cmd.Dir, cmd.Stderr = root, os.Stderr
+	installed, err := cmd.Output()
 	if err != nil {
+		return nil, fmt.Errorf("%s: %w", cmd, err)
+	}
+	if err := os.Symlink(strings.TrimSpace(string(installed)), r.goRoot()); err != nil {
 		return nil, err
 	}
-	return r, r.seed(filepath.Join(strings.TrimSpace(goRoot), "src"))
+	return r, r.seed(filepath.Join(r.goRoot(), "src"))
 }
+
+// goRoot is a link to the toolchain. A downloaded one is in the module cache, and the go command
+// refuses an overlay for a path there.
+func (r *runner) goRoot() string { return filepath.Join(r.dir, "goroot") }
 
 // seed makes the runner use an overlay for the library in src, if the edits fit it and compile.
 func (r *runner) seed(src string) (err error) {
@@ -65,8 +74,8 @@ func (r *runner) goCommand(o overlay, verb string, args ...string) (string, erro
 		}
 		args = append([]string{"-overlay", index}, args...)
 	}
-	cmd := exec.CommandContext(r.ctx, "go", append([]string{verb}, args...)...)
-	cmd.Dir, cmd.Env = r.root, append(os.Environ(), "CGO_ENABLED=0")
+	cmd := exec.CommandContext(r.ctx, filepath.Join(r.goRoot(), "bin/go"), append([]string{verb, "-trimpath"}, args...)...)
+	cmd.Dir, cmd.Env = r.root, append(os.Environ(), "CGO_ENABLED=0", "GOTOOLCHAIN=local", "GOROOT="+r.goRoot())
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s", cmd, err, out)
@@ -101,9 +110,9 @@ type outcome struct {
 	job
 	failure string // "" if it has passed
 	skipped bool
-	trace   []byte // the output, without what depends on the machine
-	took    time.Duration
-	err     error // the job could not be run
+	trace   []byte        // the output, without what depends on the machine
+	took    time.Duration // CPU time
+	err     error         // the job could not be run
 }
 
 // realDuration matches the time that the testing package prints for a test.
@@ -133,9 +142,11 @@ func (r *runner) run(j job) outcome {
 	if r.library != nil {
 		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=off")
 	}
-	began := time.Now()
 	out, err := cmd.CombinedOutput()
-	o := outcome{job: j, took: time.Since(began)}
+	o := outcome{job: j}
+	if s := cmd.ProcessState; s != nil {
+		o.took = s.UserTime() + s.SystemTime()
+	}
 	o.trace = realDuration.ReplaceAll(bytes.ReplaceAll(out, []byte(tmp), []byte("TMPDIR")), []byte("$1"))
 	o.skipped = bytes.Contains(o.trace, []byte("--- SKIP: "+j.name+"\n"))
 	switch {

@@ -43,7 +43,7 @@ func (r *runner) list(pkgs ...string) (tests []test, err error) {
 		return nil, err
 	}
 	for _, pkg := range pkgs {
-		out, err := exec.CommandContext(r.ctx, r.program(pkg), "-test.list=^Test").Output()
+		out, err := exec.CommandContext(r.ctx, r.program(pkg), "-test.list=^(Test|Fuzz)").Output()
 		if err != nil {
 			return nil, fmt.Errorf("list the tests of %s: %w", pkg, err)
 		}
@@ -85,7 +85,7 @@ func testCommand(r *runner, s settings) error {
 	for _, name := range slowest[:min(10, len(slowest))] {
 		names = append(names, fmt.Sprintf("%s %.1fs", name, totals[name].took.Seconds()))
 	}
-	fmt.Fprintf(r.out, "%d tests have run in virtual time. The slowest: %s\n", len(totals), strings.Join(names, ", "))
+	fmt.Fprintf(r.out, "%d tests have run in virtual time. Most CPU time: %s\n", len(totals), strings.Join(names, ", "))
 	return err
 }
 

@@ -9,6 +9,20 @@ DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.53.0
 APIDIFF     ?= golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 GOVULNCHECK ?= golang.org/x/vuln/cmd/govulncheck@v1.10.0
 
+# All targets, and the programs that they start, use one toolchain with the same flags. So they share
+# Go's build cache, also between clones. Without debug information, compiling takes a fifth less time.
+ifneq ($(filter-out help clean deps uninstall proxmox-test,$(MAKECMDGOALS)),)
+GO_DIR := $(shell packaging/find-go.sh '$(GO)')
+ifneq ($(.SHELLSTATUS),0)
+$(error $(GO_DIR))
+endif
+override GO := $(GO_DIR)/go
+export PATH := $(GO_DIR):$(PATH)
+export GOROOT := $(GO_DIR:/bin=)
+endif
+export CGO_ENABLED = 0
+export GOFLAGS := -trimpath -gcflags=all=-dwarf=false $(GOFLAGS)
+
 # The version of the program and the packages.
 VERSION := $(shell packaging/version.sh)
 
@@ -27,13 +41,17 @@ UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/
 SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run $(wildcard debian/trinas.p*)
 
 # Go packages by how their tests run: whole clusters in virtual time under test/seeded, agents as
-# processes, and the rest.
+# processes, tests that only compute, and the rest of the product and of its tools.
 VIRTUAL_TIME = replica/sim agent/internal/protect agent/internal/mirror
 WITH_AGENTS  = test/lab test/filesystems test/install
-PLAIN        = $(filter-out $(addprefix trinas/,$(VIRTUAL_TIME) $(WITH_AGENTS)),$(shell $(GO) list ./...))
-# Only these of them do more without -short.
-WITH_SLOW    = $(filter $(PLAIN),$(sort $(patsubst %/,trinas/%,$(dir $(shell grep -rlE --include='*.go' 'need\.LongRun|testing\.Short|test/seeds"' agent nfsgw packaging replica test)))))
-GO_TEST      = $(GO) test -count 1 -vet=off -timeout 25m
+CPU_BOUND    = replica/volume replica/wal test/compat test/seeded packaging/copyright
+PRODUCT      = $(filter-out $(VIRTUAL_TIME),$(call packages_with,^func (Test|Fuzz|Example),agent nfsgw replica))
+TOOLS        = $(filter-out $(WITH_AGENTS),$(call packages_with,^func (Test|Fuzz|Example),packaging test))
+# Only these packages of the product do more without -short.
+WITH_SLOW    = $(filter $(PRODUCT),$(call packages_with,need\.LongRun|testing\.Short|test/seeds",agent nfsgw replica))
+# packages_with PATTERN,DIRS: the packages below DIRS whose tests contain PATTERN.
+packages_with = $(sort $(patsubst %/,%,$(dir $(shell grep -rlE --include='*_test.go' --exclude-dir=testdata '$(1)' $(2)))))
+GO_TEST      = $(GO) test -count 1 -vet=off -timeout 40m
 
 # Package test/need lists here each test that this machine cannot run.
 export SKIP_LOG = $(CURDIR)/build/skipped
@@ -41,19 +59,20 @@ LIST_SKIPS = if [ -s $(SKIP_LOG) ]; then echo "This machine has skipped these te
 	else echo "This machine has skipped no test."; fi
 
 # Debian packages by target.
-LINT_PACKAGES  = shellcheck
-UNIT_PACKAGES  = git systemd man-db qemu-utils libnbd-bin python3-libnbd iproute2 mount e2fsprogs xfsprogs btrfs-progs cpio chromium libjson-perl
+LINT_PACKAGES  = shellcheck libperl-critic-perl
+TEST_PACKAGES  = git systemd man-db libnbd-bin python3-libnbd $(PLUGIN_PACKAGES) $(DEMO_PACKAGES)
+SLOW_PACKAGES  = $(TEST_PACKAGES) xfsprogs btrfs-progs cpio chromium
 RULES_PACKAGES = prometheus
 RACE_PACKAGES  = gcc libc6-dev
 UML_PACKAGES   = user-mode-linux gcc libc6-dev
 DRILL_PACKAGES = iproute2
-DEMO_PACKAGES  = iproute2 qemu-utils qemu-block-extra e2fsprogs
+DEMO_PACKAGES  = iproute2 mount qemu-utils e2fsprogs
 MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind $(UML_PACKAGES) fio e2fsprogs ceph-mon ceph-osd ceph-common
 SOAK_PACKAGES  = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap e2fsprogs mount util-linux
 SCALE_PACKAGES = iproute2 iputils-ping qemu-utils
 E2E_PACKAGES   = iproute2 procps util-linux $(UML_PACKAGES) mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
-PLUGIN_PACKAGES = perl libjson-perl libperl-critic-perl qemu-system-x86 qemu-utils
+PLUGIN_PACKAGES = perl libjson-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
 POWER_PACKAGES = $(ZFS_PACKAGES) mount e2fsprogs xfsprogs btrfs-progs lvm2
@@ -62,11 +81,12 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test test-packages test-short test-short-sim test-all test-slow test-slow-real test-slow-virtual test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
 		/^[a-z][a-z0-9-]*:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@said=$$(packaging/find-go.sh '$(GO)') || printf '\n%s\n' "$$said"
 
 ##@ Start here
 
@@ -79,24 +99,19 @@ build/trinas: FORCE
 build/demo build/drill build/bench build/e2e build/boot build/seeded: build/%: FORCE
 	$(GO) build -o $@ ./test/$*
 
-# The tests in virtual time do not mind waiting for a processor, so they yield to the others.
-test: ## the linters, the short tests with fixed seeds, and the demo
-	@rm -f $(SKIP_LOG)
-	@$(MAKE) -s -j 2 -O test-packages build/trinas
-	@$(MAKE) -s -j 3 -O test-short test-short-sim lint plugin-test apidiff
+test: ## the product's short tests, the plugin's tests, and the demo's failover
+	@mkdir -p build && : >$(SKIP_LOG)
+	@packaging/deps.sh $(TEST_PACKAGES)
+	@$(MAKE) -s -j 2 plugin-test test-short gofmt
 	@$(MAKE) -s demo
 	@$(LIST_SKIPS)
-	@echo "The slow tests are left to make test-slow."
+	@echo "make check has the linters and the simulations, and .ci/run all that a change must pass."
 
-test-packages:
-	@mkdir -p build
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(PLUGIN_PACKAGES) $(DEMO_PACKAGES))
-
+# Go skips the packages that have passed and not changed. Many tests wait, so more run than there are cores.
 test-short:
-	$(GO_TEST) -short $(PLAIN) $(WITH_AGENTS:%=./%)
+	$(GO) test -vet=off -short -p $$(($$(nproc) + 2)) $(PRODUCT:%=./%)
 
-test-short-sim: build/seeded
-	nice build/seeded test -short -seeds 2
+check: apidiff lint rules test-long-sim test-cpu-bound ## the linters, apidiff, the simulations and the crash tests
 
 demo: build/trinas build/demo ## three agents keep a disk image alive while their primary is killed
 	packaging/deps.sh $(DEMO_PACKAGES)
@@ -110,14 +125,20 @@ deb: ## the Debian package, checked by lintian, in build/deb (ARCH=arm64 for the
 
 ##@ Checks
 
-lint: ## gofmt, vet, staticcheck, deadcode and shellcheck
+gofmt:
+	@files=$$(gofmt -l agent nfsgw packaging replica test); if [ -n "$$files" ]; then echo gofmt -w $$files >&2; exit 1; fi
+
+# The compiler and the linters save time with a larger heap.
+lint apidiff deb build/trinas: export GOGC = 400
+lint apidiff: export GOMEMLIMIT = 4GiB
+lint: gofmt ## gofmt, vet, staticcheck, deadcode, shellcheck and perlcritic
 	packaging/deps.sh $(LINT_PACKAGES)
 	shellcheck -x -P SCRIPTDIR:test/e2e $(SCRIPTS)
-	@files=$$(gofmt -l .); if [ -n "$$files" ]; then echo "gofmt -w $$files" >&2; exit 1; fi
+	perlcritic --quiet --severity 4 plugin
 	@if grep -nE '^  .{79,}' debian/changelog; then echo "debian/changelog: at most 80 characters a line (lintian)" >&2; exit 1; fi
 	@if grep -rnE --include='*.go' --exclude-dir=need '\b[tbf]\.Skip(f|Now)?\(' agent nfsgw packaging replica test; then echo "skip tests through package test/need" >&2; exit 1; fi
 	$(GO) vet ./...
-	$(GO) vet -tags manual ./agent
+	$(GO) vet -tags manual ./...
 	$(GO) run $(STATICCHECK) ./...
 	@mkdir -p build
 	$(GO) run $(DEADCODE) -test ./... >build/deadcode
@@ -127,10 +148,9 @@ apidiff: ## the exported Go names against the releases
 	GO=$(GO) test/apidiff.sh $(APIDIFF) $(RELEASES)
 
 # PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.
-plugin-test: ## the Proxmox storage plugin: perl -Tc, perlcritic, its tests (plugin/README.md)
+plugin-test: ## the Proxmox storage plugin: perl -Tc and its tests (plugin/README.md)
 	packaging/deps.sh $(PLUGIN_PACKAGES)
 	for f in $$(find plugin/PVE plugin/Trinas -name '*.pm'); do perl -T -Iplugin -Iplugin/t/standin -c $$f || exit 1; done
-	perlcritic --quiet --severity 4 plugin
 	prove -j 3 plugin/t
 
 rules: ## the alert rules for Prometheus, by promtool
@@ -143,37 +163,37 @@ vulncheck: ## known vulnerabilities in Go and the modules; needs the network
 
 ##@ Slower tests
 
-# The tests in real time mostly wait. Those in virtual time get only the CPU time that they leave.
-test-slow: test-packages ## test-agents, test-long, test-long-sim and race-mixed, partly side by side
-	packaging/deps.sh $(RACE_PACKAGES)
-	@$(MAKE) -s -j 2 -O test-slow-real test-slow-virtual
+test-slow: test-clients test-long test-agents race-mixed ## the slow tests that make check leaves out
 	@$(LIST_SKIPS)
-
-test-slow-real:
-	$(MAKE) -j 1 test-agents test-long
-
-test-slow-virtual:
-	chrt --idle 0 $(MAKE) -j 1 test-long-sim race-mixed SIM_LIMIT=25m
 
 # With twelve seeds in one process, TestSim_Guests also checks that every kind of event occurs.
 test-all: ## make test, and all slower tests
-	$(MAKE) -j 1 test test-agents points-test test-long rules deb race race-sim
+	$(MAKE) -j 1 test check test-slow points-test deb race race-sim
 	$(MAKE) -j 1 test-long-sim SEEDS=10
 	$(MAKE) -j 1 sim-unseeded FIRST=1 SEEDS=12
 	$(MAKE) -j 1 years YEARS_PERCENT=1
 	$(MAKE) -j 1 mutants
 	$(MAKE) -j 1 shrink MUTANT=object-not-synced
 
-test-long: test-packages ## the packages that have slow tests in real time, with those
-	$(GO_TEST) $(WITH_SLOW)
+test-long: ## the product's slow tests in real time, the browser's, and those of the test tools
+	packaging/deps.sh $(SLOW_PACKAGES)
+	$(GO_TEST) $(addprefix ./,$(filter-out $(CPU_BOUND),$(WITH_SLOW) $(TOOLS)))
 
-test-agents: test-packages ## the tests with agents as processes; as root also the quick scenarios of e2e
-	$(GO_TEST) -p 1 $(WITH_AGENTS:%=./%)
+test-cpu-bound:
+	$(GO_TEST) $(CPU_BOUND:%=./%)
+
+test-agents: ## the tests with agents as processes, also of earlier releases
+	packaging/deps.sh $(SLOW_PACKAGES)
+	$(GO_TEST) -p 1 -parallel $$(($$(nproc) + 1)) $(WITH_AGENTS:%=./%)
+
+test-clients: build/trinas build/demo ## the quick scenarios of e2e (as root), and the demo with QEMU's NFS client
+	packaging/deps.sh $(DEMO_PACKAGES) qemu-block-extra
+	build/demo -binary build/trinas -nfs
 	@if [ "$$(id -u)" = 0 ] && [ -c /dev/net/tun ]; then $(MAKE) --no-print-directory e2e E2E_FLAGS=-quick; \
 	else echo "make e2e: the scenarios with a Linux NFS client need root and /dev/net/tun" | tee -a $(SKIP_LOG); fi
 
 race: race-mixed ## the short tests in real time and the mixed simulation, with the race detector
-	CGO_ENABLED=1 $(GO_TEST) -race -short $(PLAIN)
+	CGO_ENABLED=1 $(GO_TEST) -race -short $(addprefix ./,$(PRODUCT) $(TOOLS))
 
 e2e: build/trinas build/e2e ## scenarios with a real Linux NFS client: all, or S="name ..." (E2E_FLAGS="-quick -v")
 	packaging/deps.sh $(E2E_PACKAGES)
@@ -188,7 +208,7 @@ build/soak-guest: test/soak/build.sh test/soak/database.sh
 soak: build/trinas build/soak-guest ## two hours of Linux guests under faults, with a check for leaks (as root; SOAK_FLAGS="-duration 45m -witness")
 	packaging/deps.sh $(SOAK_PACKAGES)
 	test -d build/kernel || test/kernel.sh build/kernel
-	CGO_ENABLED=0 $(GO) build -o build/soak ./test/soak
+	$(GO) build -o build/soak ./test/soak
 	build/soak -binary build/trinas $(SOAK_FLAGS)
 
 points-test: ## trinas points mount, with libguestfs and real images (as root)
@@ -202,17 +222,14 @@ build/zfs build/zfs-$(NEWEST_DEBIAN):
 	packaging/deps.sh $(ZFS_PACKAGES)
 	nice test/filesystems/zfs-build.sh $@ $(word 2,$(subst -, ,$@))
 
-build/trinas-static: FORCE
-	CGO_ENABLED=0 $(GO) build -o $@ ./agent
-
-power-cuts: build/trinas-static build/zfs build/zfs-$(NEWEST_DEBIAN) ## power cuts of three agents on ZFS, ext4, XFS, btrfs and LVM-thin (as root; POWER_FLAGS="-seed 7")
+power-cuts: build/trinas build/zfs build/zfs-$(NEWEST_DEBIAN) ## power cuts of three agents on ZFS, ext4, XFS, btrfs and LVM-thin (as root; POWER_FLAGS="-seed 7")
 	packaging/deps.sh $(POWER_PACKAGES)
-	CGO_ENABLED=0 $(GO) build -o build/powercut ./test/powercut
-	build/powercut -binary build/trinas-static -kernel build/zfs -newest build/zfs-$(NEWEST_DEBIAN) $(POWER_FLAGS)
+	$(GO) build -o build/powercut ./test/powercut
+	build/powercut -binary build/trinas -kernel build/zfs -newest build/zfs-$(NEWEST_DEBIAN) $(POWER_FLAGS)
 
-zfs-test: build/trinas-static build/zfs ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
+zfs-test: build/trinas build/zfs ## the conformance test on real ZFS in an emulated machine; the first run compiles ZFS into build/zfs
 	packaging/deps.sh $(ZFS_PACKAGES)
-	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas-static $(ZFS_FLAGS)
+	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas $(ZFS_FLAGS)
 
 proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
 	test/proxmox/run.sh $(PARTS)
@@ -220,7 +237,7 @@ proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (t
 demo-mirror: build/trinas ## a QEMU guest loses its site, runs at another one, and returns
 	packaging/deps.sh $(MIRROR_PACKAGES)
 	test -d build/kernel || test/kernel.sh build/kernel
-	CGO_ENABLED=0 $(GO) build -o build/demo-mirror ./test/demo-mirror
+	$(GO) build -o build/demo-mirror ./test/demo-mirror
 	build/demo-mirror -binary build/trinas $(DEMO_FLAGS)
 
 screenshots: ## the web page in several states, in build/screenshots; renews docs/web-page.png
@@ -248,7 +265,7 @@ sim-unseeded: ## the simulations with real parallelism, so that a run does not r
 	status=$$?; grep -vE '^ *(=== |--- PASS)' build/sim.log; exit $$status
 
 test-long-sim: build/seeded ## the tests in virtual time, with the slow ones (SEEDS=n: n fixed seeds)
-	build/seeded test -seeds $(or $(SEEDS),2) -limit $(or $(SIM_LIMIT),10m)
+	build/seeded test -seeds $(or $(SEEDS),2) -limit $(or $(SIM_LIMIT),25m) $(if $(SHORT),-short)
 
 race-mixed: ## only the mixed simulation, with the race detector
 	packaging/deps.sh $(RACE_PACKAGES)
@@ -288,7 +305,7 @@ bench-model: ## the write path on models of ports and SSDs, and background work 
 # The agents run from a temporary directory, because a profile names its program.
 pgo: build/bench ## record packaging/trinas.pgo, the profile by which the package is optimised (as root)
 	packaging/deps.sh $(BENCH_PACKAGES)
-	dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && CGO_ENABLED=0 $(GO) build -trimpath -o $$dir/trinas ./agent && \
+	dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && $(GO) build -o $$dir/trinas ./agent && \
 	build/bench -binary $$dir/trinas -profiles $$dir -image 256 -seconds 5 && \
 	$(GO) tool pprof -proto -output packaging/trinas.pgo $$dir/*.pprof
 
@@ -359,7 +376,11 @@ copyright: ## debian/copyright, when other modules are linked than before
 ##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(UNIT_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+
+# The stages of .ci/run work side by side, and only one of them could run apt.
+ci-packages:
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(E2E_PACKAGES) $(DEB_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files
 	$(GO) mod tidy

@@ -4,7 +4,7 @@
 # one from version.sh: make boot needs a newer package to upgrade to.
 #
 # Works on a copy of the sources, because dpkg-buildpackage writes beside and into what it builds.
-# Only "go mod download" uses the network. SOURCE_DATE_EPOCH is the changelog's date unless set.
+# Only Go's downloads use the network. SOURCE_DATE_EPOCH is the changelog's date unless set.
 set -eu
 cd "$(dirname "$0")/.."
 arch=${1:-$(dpkg --print-architecture)}
@@ -12,6 +12,9 @@ version=${2:-$(packaging/version.sh)}
 out=$PWD/build/deb
 src=$out/source-$arch
 
+# debian/rules downloads nothing, so it needs the right toolchain in PATH.
+go_dir=$(packaging/find-go.sh) || { echo "$go_dir" >&2; exit 1; }
+PATH=$go_dir:$PATH
 go mod download
 
 rm -rf "$src"
@@ -30,7 +33,7 @@ changes=$out/trinas_${version}_$arch.changes
 lintian --allow-root --fail-on error,warning "$changes"
 
 dpkg-deb -x "$out/trinas_${version}_$arch.deb" "$src/root"
-units=$src/root/lib/systemd/system
+units=$(find "$src/root" -path '*/lib/systemd/system')
 # The program is not installed here; whatever else systemd says about the units is an error.
 if systemd-analyze verify --man=no "$units"/trinas*.service "$units"/trinas*.socket "$units"/trinas*.timer 2>&1 |
     grep trinas | grep -v 'Command /usr/\(bin/trinas\|libexec/trinas/unmount\) is not executable'; then

@@ -57,11 +57,9 @@ stage() {
 
 # build: compiles as debian/rules does, to $work/out. Nothing is written to the source tree.
 build() {
-    go=$(command -v "$GO" || command -v /usr/local/go/bin/go) ||
-        fail "$GO is not on PATH: install Go 1.26 or newer; with sudo, add GO=\$(command -v go)"
     export CGO_ENABLED=0
-    "$go" build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o "$work/out/trinas" ./agent
-    GOOS='' GOARCH='' "$go" run -trimpath -buildvcs=false -tags manual -ldflags "-X main.version=$VERSION" ./agent "$work/out"
+    "$GO" build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o "$work/out/trinas" ./agent
+    GOOS='' GOARCH='' "$GO" run -trimpath -buildvcs=false -tags manual -ldflags "-X main.version=$VERSION" ./agent "$work/out"
 }
 
 stage_all() {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/agent/internal/chromium"
+	"trinas/test/need"
 )
 
 type object = map[string]any
@@ -51,6 +52,7 @@ func (f *fakeAPI) count(path string) int {
 // openPage logs a browser in to a page that shows answers.
 func openPage(t *testing.T, answers map[string]any) (*chromium.Tab, *fakeAPI, *Server) {
 	t.Helper()
+	need.LongRun(t) // starts a browser
 	api := &fakeAPI{answers: answers, requests: map[string]int{}}
 	s, address, _ := serveAPI(t, api)
 	tab := chromium.Start(t)

@@ -57,15 +57,22 @@ func (s shell) refused(why, program string, args ...string) {
 	}
 }
 
-// clone commits the source tree, with its uncommitted changes, to a new repository, and clones
-// that by its URL. It returns a shell in the clone, and the version of its builds.
-func clone(t *testing.T) (_ shell, version string) {
+// sourceTree returns the top of the source tree.
+func sourceTree(t *testing.T) string {
 	t.Helper()
 	source, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
 	filesBelow(t, source) // so that go test does not reuse its result after a change
+	return source
+}
+
+// clone commits the source tree, with its uncommitted changes, to a new repository, and clones
+// that by its URL. It returns a shell in the clone, and the version of its builds.
+func clone(t *testing.T) (_ shell, version string) {
+	t.Helper()
+	source := sourceTree(t)
 	s := shell{t: t, dir: t.TempDir(), env: []string{"GIT_CONFIG_GLOBAL=/dev/null"}}
 	origin := filepath.Join(s.dir, "origin.git")
 	s.run("git", "init", "--quiet", "--bare", origin)

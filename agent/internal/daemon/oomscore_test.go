@@ -15,6 +15,7 @@ import (
 // it. Method: this test's program again, in a process of its own, since a score once raised cannot
 // be taken back without privilege.
 func TestProtectFromOOM(t *testing.T) {
+	need.LongRun(t) // many machines skip it, and Go would then never cache this package's result
 	const child = "TRINAS_TEST_OOM_SCORE"
 	if before := os.Getenv(child); before != "" {
 		if err := os.WriteFile(oomScoreFile, []byte(before), 0); err != nil {

@@ -23,7 +23,7 @@ func TestPurge(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		cmd := exec.Command("sh", "../../../debian/trinas.postrm", "purge")
+		cmd := exec.Command("sh", postrm(t), "purge")
 		cmd.Env = append(os.Environ(), "DPKG_ROOT="+root)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
@@ -54,7 +54,7 @@ func TestPurge_ChosenDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.Command("sh", "../../../debian/trinas.postrm", "purge")
+	cmd := exec.Command("sh", postrm(t), "purge")
 	cmd.Env = append(os.Environ(), "DPKG_ROOT="+root)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -64,4 +64,13 @@ func TestPurge_ChosenDirectory(t *testing.T) {
 			t.Errorf("%s is left", file)
 		}
 	}
+}
+
+// postrm returns the script's path. The Stat makes go test repeat the tests when the script changes.
+func postrm(t *testing.T) string {
+	const path = "../../../debian/trinas.postrm"
+	if _, err := os.Stat(path); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }

@@ -153,9 +153,9 @@ func (c *cli) volumePrimary() *cobra.Command {
 	return &cobra.Command{
 		Use:   "primary NAME [NODE]",
 		Short: "Hand a volume's primary over to another node",
-		Long: `Makes NODE the primary of a volume. Without NODE it chooses the replica that is furthest along. A
-replica that is resyncing is refused. One that is behind or has faulty network links is refused
-after 15 seconds.
+		Long: `Makes NODE the primary of a volume. Without NODE it chooses among the replicas that are nearly
+current, by their health, load and network port. A replica that is resyncing is refused. One that is
+behind or has faulty network links is refused after 15 seconds.
 
 You rarely need this. The primary moves automatically to a node that sends at least three quarters
 of the volume's requests for half a minute, for example after a guest has migrated. It avoids a

@@ -51,10 +51,11 @@ if [ ! -e "$policy" ]; then
     $sudo chmod 755 "$policy"
 fi
 
+# Without --force-confold, an edited configuration file would leave its package half configured.
 install() {
     # shellcheck disable=SC2086 # one word per package
-    $sudo env DEBIAN_FRONTEND=noninteractive \
-        apt-get -y -qq -o DPkg::Lock::Timeout=60 --no-install-recommends --no-remove install $missing
+    $sudo env DEBIAN_FRONTEND=noninteractive apt-get -y -qq -o DPkg::Lock::Timeout=60 \
+        -o DPkg::Options::=--force-confold --no-install-recommends --no-remove install $missing
 }
 
 echo "installing:$missing"

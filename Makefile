@@ -23,6 +23,9 @@ endif
 export CGO_ENABLED = 0
 export GOFLAGS := -trimpath -gcflags=all=-dwarf=false $(GOFLAGS)
 
+# Debian 13 keeps /tmp in memory, where the agents refuse to store data.
+export TMPDIR ?= /var/tmp
+
 # The version of the program and the packages.
 VERSION := $(shell packaging/version.sh)
 

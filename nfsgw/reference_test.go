@@ -279,9 +279,7 @@ var differences = []difference{
 	{nfs.NFSProcedureRead, "directory", statuses{statusIsDir}, statuses{statusOK, statusIO}, "3.3.6: only files can be read; 2.6 has a status for a directory"},
 	{nfs.NFSProcedureWrite, "directory", statuses{statusIsDir}, statuses{statusInvalid}, "3.3.7 names INVAL; the gateway gives the more exact status of 2.6"},
 	{nfs.NFSProcedureCommit, "directory", statuses{statusIsDir}, statuses{statusOK}, "3.3.21: only files can be committed"},
-	{nfs.NFSProcedureRmDir, "file", statuses{statusNotDir}, statuses{statusOK}, "3.3.13: RMDIR removes directories, and go-nfs also files"},
-	{nfs.NFSProcedureRmDir, "directory", statuses{statusNotEmpty}, statuses{statusIO}, "2.6: IO is for hard errors, such as a disk's"},
-	{nfs.NFSProcedureRename, "", statuses{statusInvalid, statusIsDir, statusNotDir, statusNotEmpty}, statuses{statusIO}, "2.6: the same"},
+	{nfs.NFSProcedureRename, "", statuses{statusInvalid, statusIsDir, statusNotDir, statusNotEmpty}, statuses{statusIO}, "2.6: IO is for hard errors, such as a disk's"},
 	{nfs.NFSProcedureRename, "directory", statuses{statusOK}, statuses{statusIO}, "3.3.14: a directory can replace an empty one, or itself"},
 	{nfs.NFSProcedureLink, "", statuses{statusOK, statusExist, statusNotDir, nfs.NFSStatusPerm}, statuses{statusInvalid},
 		"3.3.15: go-nfs expects the arguments of SYMLINK"},
@@ -307,8 +305,9 @@ func TestReference_GoNFS(t *testing.T) {
 	const operations = 2500
 	seen := make([]atomic.Bool, len(differences))
 	t.Cleanup(func() {
+		complete := !t.Failed()
 		for i, d := range differences {
-			if !seen[i].Load() && !t.Failed() {
+			if !seen[i].Load() && complete {
 				t.Errorf("this difference has not occurred: %+v", d)
 			}
 		}

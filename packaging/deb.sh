@@ -26,8 +26,8 @@ tar -c --exclude=./build --exclude=./.git --exclude=./test/e2e/out . | tar -x -C
 read -r _ newest _ <debian/changelog
 # An entry of NEWS needs the version of one in the changelog.
 sed -s -i "1s/$newest/($version)/" "$src/debian/changelog" "$src/debian/NEWS"
-# The results go to the directory above the sources: $out.
-(cd "$src" && DEB_BUILD_OPTIONS=nocheck dpkg-buildpackage -b -us -uc -a "$arch")
+# The results go to the directory above the sources: $out. The build needs no C compiler.
+(cd "$src" && DEB_BUILD_OPTIONS=nocheck dpkg-buildpackage --ignore-builtin-builddeps -b -us -uc -a "$arch")
 
 changes=$out/trinas_${version}_$arch.changes
 lintian --allow-root --fail-on error,warning "$changes"

@@ -27,7 +27,7 @@ for release; do
 	if [ ! -s "$old" ]; then
 		mkdir -p build "$work/$release"
 		git archive "$release" | tar -x -C "$work/$release"
-		find "$work/$release/test" -name '*.go' ! -path '*/test/need/*' -delete # the product imports no others
+		(cd "$work/$release" && find . -path './test/*.go' ! -path './test/need/*' -delete) # less to compile
 		# With the flags of need.ReleaseEnv, the upgrade tests reuse what this compiles.
 		flags="-trimpath -gcflags=all=-dwarf=false '-gcflags=trinas/...=-dwarf=false -l'"
 		(cd "$work/$release" && GOFLAGS=$flags "$work/apidiff" -m -w "$work/old" trinas)

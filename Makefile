@@ -131,10 +131,15 @@ deb: ## the Debian package, checked by lintian, in build/deb (ARCH=arm64 for the
 gofmt:
 	@files=$$(gofmt -l agent nfsgw packaging replica test); if [ -n "$$files" ]; then echo gofmt -w $$files >&2; exit 1; fi
 
+# A directory for each version of a tool, because go run would ask the network each time.
+GO_TOOLS = $(addprefix build/tools/,$(STATICCHECK) $(DEADCODE) $(APIDIFF))
+$(GO_TOOLS): build/tools/%:
+	GOBIN=$(CURDIR)/$@ $(GO) install $*
+
 # The compiler and the linters save time with a larger heap.
-lint apidiff deb build/trinas: export GOGC = 400
+lint apidiff deb build/trinas $(GO_TOOLS): export GOGC = 400
 lint apidiff: export GOMEMLIMIT = 4GiB
-lint: gofmt ## gofmt, vet, staticcheck, deadcode, shellcheck and perlcritic
+lint: gofmt build/tools/$(STATICCHECK) build/tools/$(DEADCODE) ## gofmt, vet, staticcheck, deadcode, shellcheck and perlcritic
 	packaging/deps.sh $(LINT_PACKAGES)
 	shellcheck -x -P SCRIPTDIR:test/e2e $(SCRIPTS)
 	perlcritic --quiet --severity 4 plugin
@@ -142,13 +147,12 @@ lint: gofmt ## gofmt, vet, staticcheck, deadcode, shellcheck and perlcritic
 	@if grep -rnE --include='*.go' --exclude-dir=need '\b[tbf]\.Skip(f|Now)?\(' agent nfsgw packaging replica test; then echo "skip tests through package test/need" >&2; exit 1; fi
 	$(GO) vet ./...
 	$(GO) vet -tags manual ./...
-	$(GO) run $(STATICCHECK) ./...
-	@mkdir -p build
-	$(GO) run $(DEADCODE) -test ./... >build/deadcode
+	build/tools/$(STATICCHECK)/staticcheck ./...
+	build/tools/$(DEADCODE)/deadcode -test ./... >build/deadcode
 	@if grep -v '/deprecated\.go:' build/deadcode; then echo "remove these functions, or move released ones to deprecated.go" >&2; exit 1; fi
 
-apidiff: ## the exported Go names against the releases
-	GO=$(GO) test/apidiff.sh $(APIDIFF) $(RELEASES)
+apidiff: build/tools/$(APIDIFF) ## the exported Go names against the releases
+	test/apidiff.sh $(CURDIR)/$< $(RELEASES)
 
 # PVE_PERL=DIR:DIR... runs the tests over the real classes of Proxmox VE that are there.
 plugin-test: ## the Proxmox storage plugin: perl -Tc and its tests (plugin/README.md)
@@ -381,8 +385,12 @@ copyright: ## debian/copyright, when other modules are linked than before
 deps: ## install the Debian packages that the targets above need
 	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
-# The stages of .ci/run work side by side, and only one of them could run apt.
-ci-packages:
+# .ci/run downloads first. Its stages could not run apt side by side, and a download times out in a
+# stage that gets only idle CPU time.
+ci-packages: $(GO_TOOLS)
+	$(GO) mod download
+	for release in $(RELEASES); do mkdir -p build/modules && git archive $$release go.mod go.sum | tar -x -C build/modules && \
+		$(GO) -C build/modules mod download || exit 1; done
 	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(E2E_PACKAGES) $(DEB_PACKAGES))
 
 tidy: ## go.mod, go.sum and the form of all Go files

@@ -1,11 +1,11 @@
 #!/bin/sh
 # Fails if an exported Go name of agent, nfsgw or replica has changed incompatibly since a release.
 # It also lists the names that are new since the last one.
-# Usage, from the top of the source tree: test/apidiff.sh APIDIFF-MODULE COMMIT...
+# Usage, from the top of the source tree: test/apidiff.sh DIR COMMIT...
+# DIR is the absolute path of the directory with apidiff, and ends in @VERSION.
 set -eu
 tool=$1
 shift
-go=${GO:-go}
 
 for release; do
 	if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
@@ -17,8 +17,7 @@ done
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-GOBIN=$work "$go" install "$tool"
-"$work/apidiff" -m -w "$work/new" trinas
+"$tool/apidiff" -m -w "$work/new" trinas
 grep -v '^#' test/apidiff.allowed | grep . >"$work/allowed"
 
 for release; do
@@ -30,10 +29,10 @@ for release; do
 		(cd "$work/$release" && find . -path './test/*.go' ! -path './test/need/*' -delete) # less to compile
 		# With the flags of need.ReleaseEnv, the upgrade tests reuse what this compiles.
 		flags="-trimpath -gcflags=all=-dwarf=false '-gcflags=trinas/...=-dwarf=false -l'"
-		(cd "$work/$release" && GOFLAGS=$flags "$work/apidiff" -m -w "$work/old" trinas)
+		(cd "$work/$release" && GOFLAGS=$flags "$tool/apidiff" -m -w "$work/old" trinas)
 		mv "$work/old" "$old"
 	fi
-	"$work/apidiff" -m -incompatible "$old" "$work/new" >"$work/changes" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }
+	"$tool/apidiff" -m -incompatible "$old" "$work/new" >"$work/changes" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }
 	if grep -E '^- (\./|package trinas/)(agent|nfsgw|replica)' "$work/changes" | sed "s/^-/$release/" | grep -vE -f "$work/allowed"; then
 		echo "apidiff: these changes break programs written against $release: keep the old name in the package's deprecated.go" >&2
 		exit 1
@@ -41,5 +40,5 @@ for release; do
 done
 
 # Whoever adds a name should see that it has to work forever once it is released.
-"$work/apidiff" -m "$old" "$work/new" 2>/dev/null | sed -nE 's#^- \./((agent|nfsgw|replica).*): added$#\1#p' | grep -v /internal/ >build/api-added || true
+"$tool/apidiff" -m "$old" "$work/new" 2>/dev/null | sed -nE 's#^- \./((agent|nfsgw|replica).*): added$#\1#p' | grep -v /internal/ >build/api-added || true
 echo "apidiff: $(wc -l <build/api-added) exported names are new since $release: see build/api-added"

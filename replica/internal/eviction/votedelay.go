@@ -20,7 +20,7 @@ const maxVoteDelay = 5 * time.Second
 type voteDelay struct {
 	next func(to uint64, ms []transport.Message) (dropped bool)
 
-	over atomic.Bool // written with mu delayed
+	over atomic.Bool // written with mu held
 
 	mu sync.Mutex
 	// delayed is bounded by the number of groups and nodes, because a message replaces an earlier one
@@ -58,7 +58,7 @@ func (t *voteDelay) Send(to uint64, ms []transport.Message) (dropped bool) {
 	return t.next(to, ms)
 }
 
-// end stops holding votes and sends the delayed ones.
+// end stops delaying votes and sends the delayed ones.
 func (t *voteDelay) end() {
 	t.mu.Lock()
 	t.over.Store(true)

@@ -54,7 +54,7 @@ TOOLS        = $(filter-out $(WITH_AGENTS),$(call packages_with,^func (Test|Fuzz
 WITH_SLOW    = $(filter $(PRODUCT),$(call packages_with,need\.LongRun|testing\.Short|test/seeds",agent nfsgw replica))
 # packages_with PATTERN,DIRS: the packages below DIRS whose tests contain PATTERN.
 packages_with = $(sort $(patsubst %/,%,$(dir $(shell grep -rlE --include='*_test.go' --exclude-dir=testdata '$(1)' $(2)))))
-GO_TEST      = $(GO) test -count 1 -vet=off -timeout 40m
+GO_TEST      = $(GO) test -count 1 -vet=off -timeout 25m
 
 # Package test/need lists here each test that this machine cannot run.
 export SKIP_LOG = $(CURDIR)/build/skipped

@@ -142,7 +142,7 @@ func TestRunner_OtherGo(t *testing.T) {
 	}
 }
 
-// Goal: no package runs twice in .ci/run, and none is left out.
+// Goal: the Makefile leaves exactly these packages to this program.
 func TestPackages_MatchMakefile(t *testing.T) {
 	text, err := os.ReadFile("../../Makefile")
 	if err != nil {

@@ -91,14 +91,14 @@ func releaseWarnings(release string) []string {
 		{"0.3.0", "0.5.0", "neither lists nor expires manual points and the points of guests in several volumes. " +
 			"Delete them first (trinas points delete), or they keep their space until the volume is short of it"},
 		{"0.3.0", "0.5.0", "cannot restore a mirror's copy that is in several volumes, and ignores the tag that excludes a disk"},
-		{"0.3.0", "0.4.0", "cannot copy a bad block to a mirror, and neither can this node's volumes from now on"},
+		{"0.3.0", "0.4.0", "cannot copy a bad block to a mirror. That also applies to this node's volumes while it is prepared"},
 		{"0.4.0", "0.4.0", "can show muted problems again, and shows the previous restore test for a guest that could not be tested"},
 		{"0.3.0", "0.3.0", "takes no points and makes no copies under the retention rule yearly. Remove that rule first"},
 		{"0.3.0", "0.3.0", "lets a new guest push out the points and copies of an earlier one with its number"},
 		{"0.1.0", "0.2.0", "needs this node's guests to be migrated away before you install it"},
 		{"0.1.0", "0.1.0", "needs all nodes to stop using NBD: run pvesm set STORAGE --trinas-disks file, " +
 			"and then stop or live-migrate every VM. Create no snapshot from now on"},
-		{"0.1.0", "0.1.0", "accepts revoked keys, and cannot newly join a cluster whose keys were renewed, as trinas node remove does"},
+		{"0.1.0", "0.1.0", "accepts revoked keys, and cannot newly join a cluster whose keys were renewed. trinas node remove renews them"},
 	} {
 		if i := slices.Index(newestFirst, release); slices.Index(newestFirst, w.newest) <= i && i <= slices.Index(newestFirst, w.oldest) {
 			warnings = append(warnings, "release "+release+" "+w.text)

@@ -107,6 +107,7 @@ var (
 	ErrNotActive      = images.ErrNotActive
 	ErrShutOut        = images.ErrShutOut
 	ErrCutOff         = images.ErrCutOff
+	ErrSourceBlocked  = images.ErrSourceBlocked
 	ErrUnfit          = images.ErrUnfit
 )
 

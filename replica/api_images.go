@@ -31,6 +31,12 @@ func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool
 	return n.images.Claim(ctx, volumeName, path)
 }
 
+// ClaimForMigration is Claim on the target of a live migration from a host. It fences no node. It returns
+// ErrSourceBlocked if the volume does not serve that host, because the migration would hang.
+func (n *Node) ClaimForMigration(ctx context.Context, volumeName, path, sourceHost string) (already bool, err error) {
+	return n.images.ClaimForMigration(ctx, volumeName, path, sourceHost)
+}
+
 // TakeOver is like Claim, but also fences the nodes in from, even if they are reachable. The caller
 // must know that nothing uses the image on those nodes. A primary of an older version leaves them
 // as writers. TakeOver is for commands that start no guest, so it also works on an Unfit node.

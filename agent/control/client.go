@@ -188,6 +188,17 @@ func (c *Client) Activate(ctx context.Context, volume, path string, wait time.Du
 	return errorOf(postActivate.call(ctx, c, imageRequest{Path: text.Name(path), WaitSec: int(wait / time.Second)}, volume))
 }
 
+// ActivateForMigration is Activate on the target of a live migration from a host. It fences no node, and fails if
+// the volume does not serve that host. With an empty sourceHost, it is Activate.
+func (c *Client) ActivateForMigration(ctx context.Context, volume, path, sourceHost string, wait time.Duration) error {
+	in := imageRequest{Path: text.Name(path), WaitSec: int(wait / time.Second)}
+	req, err := postActivate.newRequest(ctx, in, url.Values{migratedFrom: {sourceHost}}, []string{volume})
+	if err != nil {
+		return err
+	}
+	return c.do(req, new(Activation))
+}
+
 // Deactivate undoes Activate: at once, or when the image's last user on the node has closed it.
 func (c *Client) Deactivate(ctx context.Context, volume, path string, wait time.Duration) error {
 	return errorOf(c.Release(ctx, volume, path, wait))

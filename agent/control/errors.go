@@ -158,6 +158,9 @@ func classify(err error) (int, *Error) {
 	case errors.Is(err, replica.ErrCutOff):
 		e.Hint = "see trinas status and the network between the nodes; the others may be serving it"
 		return http.StatusServiceUnavailable, e
+	case errors.Is(err, replica.ErrSourceBlocked):
+		e.Hint = "repair what trinas health reports, and the guest continues; or stop the guest, and start it on this node"
+		return http.StatusServiceUnavailable, e
 	case errors.Is(err, replica.ErrUnfit):
 		e.Hint = "start the guest on another node (trinas ha status says which could take it); trinas check says what to repair here"
 		return http.StatusServiceUnavailable, e

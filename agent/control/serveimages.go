@@ -50,7 +50,7 @@ func (s *Server) imageRoutes(mux *http.ServeMux) {
 			if err := s.checkActivation(ctx, r.name, path); err != nil {
 				return err
 			}
-			already, err := c.Claim(ctx, r.name, path)
+			already, err := claim(ctx, c, r.name, path, r.query.Get(migratedFrom))
 			out.WasActive = out.WasActive && already
 			return err
 		})
@@ -87,6 +87,22 @@ func (s *Server) imageRoutes(mux *http.ServeMux) {
 		}
 		return none{}, a.ForgetUser(r.ctx, r.name, r.path(), pid)
 	})
+}
+
+// migratedFrom names the source's host in the activation for a live migration. It is a query parameter, because an
+// older agent would refuse an unknown field of the body.
+const migratedFrom = "migrated_from"
+
+// MigrationTarget is a Cluster that tells a live migration from other starts.
+type MigrationTarget interface {
+	ClaimForMigration(ctx context.Context, volume, path, sourceHost string) (already bool, err error)
+}
+
+func claim(ctx context.Context, c Cluster, volume, path, sourceHost string) (already bool, err error) {
+	if target, ok := c.(MigrationTarget); ok && sourceHost != "" {
+		return target.ClaimForMigration(ctx, volume, path, sourceHost)
+	}
+	return c.Claim(ctx, volume, path)
 }
 
 // eachImage calls change for the image of a request, and for its chain if the request says so.

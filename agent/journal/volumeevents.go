@@ -379,6 +379,12 @@ func volumeEvents() []Event {
 			Next: "Stop its guest on this node. After trinas node survive, start it again.",
 		},
 		{
+			Name: "fence-lifted", ID: "e91d55c74f20427794fbb2c598d79699", Level: slog.LevelInfo,
+			Text: "A fenced node may write an image again",
+			Meaning: "A start on another node had fenced it, and has ended without changing the image. " +
+				"The guest on the fenced node continues.",
+		},
+		{
 			Name: "image-set-back", ID: "7be3752e9fad4603a44db8ce3fc7ae2c", Level: slog.LevelWarn,
 			Shared: true,
 			Text:   "An active image may have lost writes, and is fenced",

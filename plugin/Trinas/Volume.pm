@@ -100,7 +100,9 @@ sub change {
         wait_sec => $limit > 2 ? $limit - 1 : 1, # so that the agent can still tell why
         chain => $scfg->{'snapshot-as-volume-chain'} ? JSON::true : JSON::false,
     };
-    return Trinas::Agent::ask($scfg, 'POST', $what, body => $body, limit => $limit);
+    # qemu-server's vm_start_nolock sets this only for the target of a live migration.
+    my $query = { migrated_from => $ENV{PVE_MIGRATED_FROM} || undef };
+    return Trinas::Agent::ask($scfg, 'POST', $what, body => $body, query => $query, limit => $limit);
 }
 
 # as_writer activates an image on this node, runs $code, and restores the previous activation. $code

@@ -89,6 +89,12 @@ sub put {
     $CLASS->activate_volume('vms', $scfg, '100/vm-100-state-a.raw', undef, {});
     is_deeply($agent->asked(), [qq(POST activate {$no_chain,"path":"images/100/vm-100-state-a.raw","wait_sec":39})], "a guest's saved state");
 
+    {
+        local $ENV{PVE_MIGRATED_FROM} = 'n2';
+        $CLASS->activate_volume('vms', $scfg, "100/$name", undef, {});
+        like($agent->asked()->[0], qr/\APOST activate\?migrated_from=n2 /, "a live migration names its source");
+    }
+
     # what is only read: it must be there, and the volume usable
     put($scfg, 'images/100/vm-100-disk-2.qcow2', 4096);
     for my $read (['iso/x.iso'], ['100/base-100-disk-1.raw'], ['100/vm-100-disk-2.qcow2', 'snap1']) {

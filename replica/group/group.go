@@ -152,6 +152,7 @@ type Group struct {
 	witnessReaches NodeSet // the nodes that the witness last reported it can reach
 
 	applyPlace        applyPlace // accessed only by the node's tick
+	activations       activations
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads
 	forwarding        forwarding
@@ -292,6 +293,7 @@ func Open(c Config) (*Group, error) {
 	g.ctx, g.end = context.WithCancel(context.Background())
 	if g.Volume, _ = sm.(*volume.Volume); g.Volume != nil {
 		g.Log = opt.Log.With("volume", name)
+		g.activations = activations{volume: g.Volume, host: host}
 		g.followerReads.again.Store(int64(opt.Changes.since + lateTime))
 		if opt.OwnDisk { // otherwise the first burst would pile up minutes of work before the disk is measured
 			g.Volume.AssumeWriteTime(backlog.HardDisk)

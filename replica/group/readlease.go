@@ -87,7 +87,7 @@ func (g *Group) awaitGrants(ctx context.Context, op *volume.Op) (v *View, done f
 	v = g.view.Load()
 	alone := g.grantedReadLeases.begin()
 	err = g.awaitAppliedInView(ctx, v, v.readyAt)
-	others := g.otherWriters(op)
+	others := g.activations.otherWriters(op)
 	concerns := func(node uint64) bool {
 		// If another fence change is in flight, the resulting writers are not known yet, so wait
 		// for all other nodes.

@@ -42,23 +42,13 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 			return err
 		}
 	}
-	if op.Kind == volume.Activate {
-		if err := g.awaitWriters(ctx, op); err != nil {
-			return err
-		}
-	}
-	var only *View
-	var endFenceChange func() // nil once a proposal has taken it over
 	if op.Kind == volume.Activate || op.Kind == volume.Deactivate {
-		var err error
-		if only, endFenceChange, err = g.awaitGrants(ctx, op); err != nil {
+		return g.changeFence(ctx, *op, false, res)
+	}
+	if g.Volume.MayLiftFence(op) {
+		if err := g.liftFence(ctx, op); err != nil {
 			return err
 		}
-		defer func() {
-			if endFenceChange != nil {
-				endFenceChange()
-			}
-		}()
 	}
 	for began := time.Now(); ; {
 		ticket, err := g.admit(ctx, op, len(enc))
@@ -80,8 +70,7 @@ func (g *Group) mutate(ctx context.Context, op *volume.Op, enc []byte, res *volu
 		g.Stamp(entry)
 		p := newProposal(entry)
 		copied.attach(p, enc)
-		p.only, p.ticket = only, ticket
-		p.onEnd, endFenceChange = endFenceChange, nil
+		p.ticket = ticket
 		if err := g.awaitAdmitted(ctx, p); err != nil {
 			return err
 		}
@@ -140,38 +129,11 @@ func (g *Group) overtaken(ctx context.Context, op *volume.Op) (bool, error) {
 	return g.Volume.Overtaken(op), nil
 }
 
-// awaitWriters waits until it is known which other writers of the image that op activates are
-// alive.
-func (g *Group) awaitWriters(ctx context.Context, op *volume.Op) error {
-	if err := g.awaitServing(ctx); err != nil {
-		return err
-	}
-	if g.host.AwaitContact(ctx, g.otherWriters(op)) != nil {
-		return ErrNotSent
-	}
-	return nil
-}
-
-// otherWriters returns the nodes on which op's image is active, except op's own node.
-func (g *Group) otherWriters(op *volume.Op) []uint16 {
-	return slices.DeleteFunc(slices.Clone(g.Volume.Writers(op.File, op.Gen)), func(node uint16) bool { return node == op.Node })
-}
-
-// withRetainedWriters returns the Activate operation to log. Its Nodes field lists the nodes that keep their
-// write access to the image: the reachable ones, restricted to asked.Nodes if that is not empty.
-func (g *Group) withRetainedWriters(asked volume.Op) *volume.Op {
-	only := asked.Nodes
-	asked.Nodes = slices.DeleteFunc(g.host.InTouch(), func(node uint16) bool { return len(only) > 0 && !slices.Contains(only, node) })
-	return &asked
-}
-
 // complete fills in the parts of op that only the leader can determine, and returns the log entry.
 // enc is the encoding of op, and is returned if nothing changed.
 func (g *Group) complete(ctx context.Context, op *volume.Op, enc []byte) (entry []byte, err error) {
 	changed := true
 	switch {
-	case op.Kind == volume.Activate:
-		op = g.withRetainedWriters(*op)
 	case op.Kind == volume.Create && op.How == volume.Exclusive && g.Volume.InUse(op):
 		guarded := *op
 		guarded.How = volume.Guarded

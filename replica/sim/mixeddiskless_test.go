@@ -1,10 +1,13 @@
 package sim
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
+	"trinas/replica"
 	"trinas/replica/volume"
 )
 
@@ -104,10 +107,24 @@ func (m *mixed) fenceDiskless(id, other uint64, name string) {
 		late <- res.Err
 	}()
 	time.Sleep(11 * time.Second)
+	ctx, cancel := context.WithTimeout(m.t.Context(), time.Minute)
+	defer cancel()
+	if _, err := m.c.Node(other).ClaimForMigration(ctx, "v", name, fmt.Sprint("node", id)); !errors.Is(err, replica.ErrSourceBlocked) {
+		m.t.Errorf("a migration from the unreachable node %d: %v", id, err)
+	}
 	m.c.must(m.c.activate(other, name, time.Minute))
 	m.c.Net.Rejoin(id)
 	if errno := <-late; errno != volume.EFENCED && errno != volume.ENOSPC {
 		m.t.Errorf("the late write of the diskless node %d: errno %d, want it refused", id, errno)
+	}
+	// The start fails. The fence is then lifted, unless the primary has no record of it. Either way, the image has what
+	// the answer says.
+	m.c.must(m.c.Node(other).Deactivate(ctx, "v", name))
+	wrote, err := m.c.Do(id, m.vol, writeOp(res.Obj.After, 0, []byte("next")), time.Minute)
+	m.c.must(err)
+	read, err := m.c.Do(other, m.vol, readOp(res.Obj.After, 0, 4), time.Minute)
+	if m.c.must(err); (string(read.Data) == "next") != (wrote.Err == volume.OK) {
+		m.t.Errorf("after a failed start, a write of node %d has errno %d, and the image has %q", id, wrote.Err, read.Data)
 	}
 	m.watch.reached(disklessFenced)
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"strings"
 	"time"
 
@@ -102,11 +103,14 @@ list --json" shows it.
 
 Other nodes where the image is active keep it if their agents have answered the volume's primary
 within 10 seconds. All others are fenced until they activate it again. If a writer has only just
-become unreachable, the command may wait up to 10 seconds for it.`,
+become unreachable, the command may wait up to 10 seconds for it.
+
+On the target of a live migration, set PVE_MIGRATED_FROM to the source's host, as Proxmox does. The
+command then fences no node, and fails if the source does not reach the volume's primary.`,
 		Example: `  trinas image activate vms images/100/vm-100-disk-0.raw`,
 		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := c.client().Activate(cmd.Context(), args[0], args[1], wait); err != nil {
+			if err := c.client().ActivateForMigration(cmd.Context(), args[0], args[1], os.Getenv("PVE_MIGRATED_FROM"), wait); err != nil {
 				return err
 			}
 			return c.print(term.Say(map[string]text.Name{"active": text.Name(args[1])}, "Image %s is active on this node.\n", args[1]))

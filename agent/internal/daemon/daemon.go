@@ -122,6 +122,7 @@ var _ interface {
 
 var _ interface {
 	control.ActivationLister
+	control.MigrationTarget
 	control.PoolCluster
 } = (*imageusers.Node)(nil)
 

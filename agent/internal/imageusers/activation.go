@@ -30,15 +30,28 @@ type deferral struct {
 
 // Claim activates an image, and cancels a deferred deactivation of it.
 func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
+	if err := n.keepActive(ctx, volumeName, path); err != nil {
+		return false, err
+	}
+	return n.base.Claim(ctx, volumeName, path)
+}
+
+// ClaimForMigration is Claim on the target of a live migration.
+func (n *Node) ClaimForMigration(ctx context.Context, volumeName, path, sourceHost string) (already bool, err error) {
+	if err := n.keepActive(ctx, volumeName, path); err != nil {
+		return false, err
+	}
+	return n.base.ClaimForMigration(ctx, volumeName, path, sourceHost)
+}
+
+// keepActive prevents the deactivation of an image in the background.
+func (n *Node) keepActive(ctx context.Context, volumeName, path string) error {
 	n.mu.Lock()
 	if n.claimed != nil {
 		n.claimed[nameOf(volumeName, path)] = true
 	}
 	n.mu.Unlock()
-	if err := n.cancelDeferred(ctx, nameOf(volumeName, path)); err != nil {
-		return false, err
-	}
-	return n.base.Claim(ctx, volumeName, path)
+	return n.cancelDeferred(ctx, nameOf(volumeName, path))
 }
 
 // Deactivate deactivates an image that has no user on this node. Otherwise that happens when the last

@@ -30,22 +30,35 @@ type Image struct {
 // Claim activates an image, and reports whether it was already active on this node. See
 // replica.Node.Claim.
 func (im *Service) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
-	if why := im.UnfitFor(volumeName); why != "" && !im.hasActive(ctx, volumeName, path) {
-		return false, fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
+	if err := im.checkFit(ctx, volumeName, path); err != nil {
+		return false, err
 	}
 	return im.claim(ctx, volumeName, path, nil)
+}
+
+// checkFit returns ErrUnfit if this node should not start the guest of an image.
+func (im *Service) checkFit(ctx context.Context, volumeName, path string) error {
+	if why := im.UnfitFor(volumeName); why != "" && !im.hasActive(ctx, volumeName, path) {
+		return fmt.Errorf("image %s: %w: %s", path, ErrUnfit, why)
+	}
+	return nil
 }
 
 // TakeOver activates an image for a command that starts no guest, and fences the nodes in from. See
 // replica.Node.TakeOver.
 func (im *Service) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
-	keep := []uint16{uint16(im.Self)}
+	return im.claim(ctx, volumeName, path, im.nodesExcept(from))
+}
+
+// nodesExcept returns this node, and all others that have none of the names.
+func (im *Service) nodesExcept(names []string) []uint16 {
+	nodes := []uint16{uint16(im.Self)}
 	for _, m := range im.Cluster.State().Nodes {
-		if m.ID != im.Self && !slices.Contains(from, m.Name) {
-			keep = append(keep, uint16(m.ID))
+		if m.ID != im.Self && !slices.Contains(names, m.Name) {
+			nodes = append(nodes, uint16(m.ID))
 		}
 	}
-	return im.claim(ctx, volumeName, path, keep)
+	return nodes
 }
 
 // claim activates an image. If keep is not nil, only the nodes in keep may remain writers.

@@ -107,7 +107,7 @@ func (g *Group) leaveSlowPort() bool {
 	}
 	to := g.yield(func(node uint64) bool {
 		reported := &g.member(node).leadership // with a full disk, it would hand the leadership back
-		return isMuchSlower(g.opt.PortBytesPerSecond, reported.portBytesPerSecond) && g.leadsWell(node) && g.isAmple(reported.freeSpace)
+		return isMuchSlower(g.opt.PortBytesPerSecond, reported.portBytesPerSecond) && g.leadsWell(node) && g.space.isAmple(g.space.reported[node])
 	})
 	if to != 0 {
 		g.Log.Info("handing over to a node with a faster network port", "event", "primary-faster-port", "peer", g.host.NameOf(to))

@@ -55,9 +55,9 @@ func (g *Group) awaitOverflow() error {
 // usedBytes is the usage by the table that the resync works towards. awaitSpace returns errNeedTable
 // if the leader has deleted enough since that table. Called by the applier.
 func (g *Group) awaitSpace(ctx context.Context, usedBytes uint64) error {
-	for g.isShort(g.ownFreeSpace()) {
+	for g.space.isShort(g.space.own()) {
 		g.resync.setWaiting(waitsForSpace)
-		if used, ok := g.primaryUsed(); ok && used+g.missingBytes() <= usedBytes {
+		if used, ok := g.primaryUsed(); ok && used+g.space.missingBytes() <= usedBytes {
 			return errNeedTable
 		}
 		select {
@@ -67,11 +67,6 @@ func (g *Group) awaitSpace(ctx context.Context, usedBytes uint64) error {
 		}
 	}
 	return nil
-}
-
-// missingBytes estimates how much space must be freed before this node accepts entries again.
-func (g *Group) missingBytes() uint64 {
-	return max(beyond(g.opt.ReserveBytes/2, g.hostFreeSpace().usableBytes())+uint64(g.Volume.Overflow()), leastFreeBytes)
 }
 
 // primaryUsed asks the leader how many bytes the volume uses.
@@ -112,7 +107,7 @@ func (g *Group) freeAhead() error {
 		before = f.used // the local table is unchanged since the last run and overstates the usage
 	}
 	used, ok := g.primaryUsed()
-	if !ok || used+g.missingBytes() > before {
+	if !ok || used+g.space.missingBytes() > before {
 		return nil
 	}
 	table, err := g.fetchTable(g.applied.get())
@@ -125,7 +120,7 @@ func (g *Group) freeAhead() error {
 
 // freeBy calls Volume.FreeAheadOf with the leader's table if this node is short of space.
 func (g *Group) freeBy(table *volume.ReceivedTable) error {
-	if !g.isShort(g.ownFreeSpace()) {
+	if !g.space.isShort(g.space.own()) {
 		return nil
 	}
 	g.readers.exclude()
@@ -136,7 +131,7 @@ func (g *Group) freeBy(table *volume.ReceivedTable) error {
 		return err
 	}
 	g.host.ReleaseBallast() // for the file that marks the replica as unfinished
-	begun, err := g.Volume.FreeAheadOf(g.ctx, table, g.missingBytes())
+	begun, err := g.Volume.FreeAheadOf(g.ctx, table, g.space.missingBytes())
 	if begun {
 		g.settleSoon()
 	}

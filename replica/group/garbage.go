@@ -41,8 +41,8 @@ func (c *mergedVolume) MergesLocally() bool {
 	}
 	wantedBytes := c.opt.ReserveBytes + c.Volume.UsedBytes()/4 + c.Volume.RetainedBytes()
 	return c.allUpToDate(func() bool {
-		least := c.leastFreeSpace(c.ownFreeSpace())
-		return c.isAmple(least) && least.Bytes() >= wantedBytes
+		least := c.space.leastFreeSpace(c.space.own())
+		return c.space.isAmple(least) && least.Bytes() >= wantedBytes
 	})
 }
 
@@ -55,7 +55,7 @@ func (c *mergedVolume) allUpToDate(also func() bool) (yes bool) {
 		st := c.status()
 		yes = st.Leads && !st.Moving && also()
 		for id, p := range st.Members {
-			yes = yes && (id == c.self || c.host.IsWitness(id) || p.UpToDate && !p.Silent && c.member(id).leadership.freeSpace != 0)
+			yes = yes && (id == c.self || c.host.IsWitness(id) || p.UpToDate && !p.Silent && c.space.reported[id] != 0)
 		}
 	}})
 	<-got
@@ -111,7 +111,7 @@ func (c *mergedVolume) Plan(task volume.GCTask, extents int, bytes uint64) (ops 
 	case err != nil:
 		c.Fail(err)
 		return nil, false, false
-	case len(ops) > 0 && !c.hasSpaceFor(ops[len(ops)-1]):
+	case len(ops) > 0 && !c.space.hasSpaceFor(ops[len(ops)-1]):
 		obstacle = "the volume is out of space"
 	}
 	if obstacle != "" {

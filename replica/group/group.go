@@ -139,15 +139,15 @@ type Group struct {
 	installing bool
 	deferred   []*raftpb.Message
 	// resuming is set while a resync that a restart interrupted is being finished (resync.go).
-	resuming        bool
-	rejectedEntries rejectedEntries // entries refused for lack of free space
-	campaign        campaign
-	stateLoss       stateLoss
-	lostTail        *tailRecovery // nil unless the log has lost its tail (losttail.go)
-	divergence      divergence
-	members         map[uint64]*member // by node; see Group.member
-	witnessTracker  witnessTracker
-	links           linkState
+	resuming       bool
+	entryFilter    entryFilter
+	campaign       campaign
+	stateLoss      stateLoss
+	lostTail       *tailRecovery // nil unless the log has lost its tail (losttail.go)
+	divergence     divergence
+	members        map[uint64]*member // by node; see Group.member
+	witnessTracker witnessTracker
+	links          linkState
 
 	witnessReaches NodeSet // the nodes that the witness last reported it can reach
 
@@ -170,16 +170,9 @@ type Group struct {
 	queue          applyQueue
 	applySpeed     backlog.Meter      // each entry counts as a seek
 	indirectWrites indirectWriteQueue // appends that wait for indirect writes
-	majority       atomic.Uint64      // as leader: the free space that a majority has
-	// majorityDataBytes is the same for the data disks alone, whether or not the logs have space.
-	majorityDataBytes atomic.Uint64
-	// completeDataBytes is majorityDataBytes if each absent member had as much as the best one that answers.
-	completeDataBytes atomic.Uint64
+	space          spaceRules
 	// largeInARow counts the large entries that were applied since the last small one.
-	largeInARow atomic.Int64
-	// noWritesSince is the time, by the group's clock, at which a write first found no space even
-	// for overwrites. It is 0 while there is space.
-	noWritesSince  atomic.Int64
+	largeInARow    atomic.Int64
 	freeAheadState freeAheadState
 	source         tableSource
 	gcObstacle     atomic.Pointer[string] // why a merge cannot proceed
@@ -293,12 +286,12 @@ func Open(c Config) (*Group, error) {
 	g.ctx, g.end = context.WithCancel(context.Background())
 	if g.Volume, _ = sm.(*volume.Volume); g.Volume != nil {
 		g.Log = opt.Log.With("volume", name)
-		g.activations = activations{volume: g.Volume, host: host}
 		g.followerReads.again.Store(int64(opt.Changes.since + lateTime))
 		if opt.OwnDisk { // otherwise the first burst would pile up minutes of work before the disk is measured
 			g.Volume.AssumeWriteTime(backlog.HardDisk)
 		}
 	}
+	g.createRules()
 	index, term := sm.Applied()
 	g.applied.set(index)
 	g.lostTail = newTailRecovery(c, index)
@@ -401,6 +394,15 @@ func Open(c Config) (*Group, error) {
 	}
 	g.post(event{call: func() {}}) // replay the entries that are already committed
 	return g, nil
+}
+
+// createRules creates the parts that decide for the group. Each has its own state.
+func (g *Group) createRules() {
+	opt := &g.opt
+	g.activations = activations{volume: g.Volume, host: g.host}
+	g.space = spaceRules{self: g.self, reserveBytes: opt.ReserveBytes, inFlightBytes: opt.inFlightBytes(), clock: opt.Clock,
+		logIsFull: g.wal.Cramped, host: g.host, net: g.net, volume: g.Volume, lease: &g.lease, reported: map[uint64]FreeSpace{}}
+	g.entryFilter = entryFilter{space: &g.space, applied: &g.applied, freeAheadSoon: g.freeAheadSoon}
 }
 
 // Close stops the member. Waiting requests fail with ErrNotPrimary, the applier exits and the state

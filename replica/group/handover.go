@@ -237,3 +237,17 @@ func (g *Group) yield(fit func(node uint64) bool) (to uint64) {
 	g.raft.TransferLeader(to)
 	return to
 }
+
+// HasFreeSpace reports whether a member has reported enough free space and is Fast: its log is not
+// slow and its link is good. Raft loop owner only.
+func (g *Group) HasFreeSpace(node uint64) bool {
+	return g.Fast(node) && g.space.isAmple(g.space.reported[node])
+}
+
+// Writable reports whether a member has a fast log, a healthy link and space for overwrites. A
+// leader without space for overwrites uses it instead of HasFreeSpace to choose a successor. Raft
+// loop owner only.
+func (g *Group) Writable(node uint64) bool {
+	r := g.space.reported[node]
+	return g.Fast(node) && r&(HoldsBack|NoWrites) == HoldsBack
+}

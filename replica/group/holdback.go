@@ -14,6 +14,14 @@ import (
 // still uncommitted after askAgain. By then the leader has stopped accepting such entries, which
 // bounds them to Options.UnderWayBytes.
 
+// entryFilter applies that rule on a follower. Raft loop owner only.
+type entryFilter struct {
+	space         *spaceRules
+	applied       *watermark
+	freeAheadSoon func() // asks the applier to free what the leader has deleted
+	rejected      rejectedEntries
+}
+
 // rejectedEntries tracks the entries that a member has rejected for lack of space. Times are by the
 // group's clock.
 type rejectedEntries struct {
@@ -28,70 +36,65 @@ type rejectedEntries struct {
 // only have seemed to need space because an earlier entry was not applied yet.
 const askAgain = time.Second
 
-// isShort reports whether a node with the free space own must reject entries that need space.
-func (g *Group) isShort(own FreeSpace) bool {
-	return own.Bytes() < g.opt.ReserveBytes/2 || own&NoWrites != 0
-}
-
 // holdsBack reports whether this member drops m because it has no space for the contents. It sends
 // no response, as if m had been lost, because a response would make the leader resend the same
 // message immediately. Only the owner of the Raft loop may call it.
-func (g *Group) holdsBack(m *raftpb.Message) bool {
-	if g.Volume == nil {
+func (f *entryFilter) holdsBack(m *raftpb.Message) bool {
+	if f.space.volume == nil {
 		return false
 	}
-	own := g.ownFreeSpace()
-	if !g.isShort(own) && own&LastFiles == 0 {
-		g.rejectedEntries = rejectedEntries{}
+	own := f.space.own()
+	if !f.space.isShort(own) && own&LastFiles == 0 {
+		f.rejected = rejectedEntries{}
 		return false
 	}
 	if m.GetType() == raftpb.MsgSnap {
-		g.freeAheadSoon()
+		f.freeAheadSoon()
 		return true
 	}
-	now := g.opt.Clock()
+	now := f.space.clock()
 	// If m follows the rejected entry, drop it during the silent period. After that, Raft gets it
 	// and rejects it.
-	if g.rejectedEntries.first != 0 && m.GetIndex() >= g.rejectedEntries.first {
-		return now < g.rejectedEntries.silent
+	if f.rejected.first != 0 && m.GetIndex() >= f.rejected.first {
+		return now < f.rejected.silent
 	}
 	for _, e := range m.GetEntries() {
 		index := e.GetIndex()
-		if e.GetType() != raftpb.EntryNormal || index <= g.applied.get() || !g.lacksSpaceFor(e.GetData(), own) {
+		if e.GetType() != raftpb.EntryNormal || index <= f.applied.get() || !f.lacksSpaceFor(e.GetData(), own) {
 			continue
 		}
-		if index != g.rejectedEntries.first {
-			g.rejectedEntries.first, g.rejectedEntries.since = index, now
+		if index != f.rejected.first {
+			f.rejected.first, f.rejected.since = index, now
 		}
 		if index <= m.GetCommit() {
-			g.freeAheadSoon()
-		} else if g.isNeeded(now) {
+			f.freeAheadSoon()
+		} else if f.isNeeded(now) {
 			continue
 		}
-		g.rejectedEntries.silent = now + askAgain
+		f.rejected.silent = now + askAgain
 		return true
 	}
-	g.rejectedEntries.first = 0
+	f.rejected.first = 0
 	return false
 }
 
-// isNeeded reports whether this member must accept the uncommitted entry rejectedEntries.first
+// isNeeded reports whether this member must accept the uncommitted entry rejected.first
 // despite the lack of space.
-func (g *Group) isNeeded(now time.Duration) bool {
-	if now-g.rejectedEntries.since >= askAgain {
-		g.rejectedEntries.needed = now + askAgain
+func (f *entryFilter) isNeeded(now time.Duration) bool {
+	if now-f.rejected.since >= askAgain {
+		f.rejected.needed = now + askAgain
 	}
-	return now < g.rejectedEntries.needed && !g.Volume.OverflowFull()
+	return now < f.rejected.needed && !f.space.volume.OverflowFull()
 }
 
 // lacksSpaceFor reports whether an entry needs space or inodes that this node must keep in reserve.
 // own is the node's free space.
-func (g *Group) lacksSpaceFor(entry []byte, own FreeSpace) bool {
+func (f *entryFilter) lacksSpaceFor(entry []byte, own FreeSpace) bool {
 	if len(entry) == 0 {
 		return false
 	}
 	var op volume.Op
-	if err := op.Decode(entry); err != nil || g.Volume.Answered(op.ID) {
+	if err := op.Decode(entry); err != nil || f.space.volume.Answered(op.ID) {
 		// Apply reports an entry that cannot be decoded. A duplicate request gets its cached reply
 		// and needs no space.
 		return false
@@ -99,6 +102,6 @@ func (g *Group) lacksSpaceFor(entry []byte, own FreeSpace) bool {
 	if op.Kind == volume.Write && own&NoWrites != 0 {
 		return true
 	}
-	bytes, file := g.Volume.SpaceNeeded(&op)
-	return bytes > 0 && own.usableBytes() < g.opt.ReserveBytes/2 || file && own&LastFiles != 0
+	bytes, file := f.space.volume.SpaceNeeded(&op)
+	return bytes > 0 && own.usableBytes() < f.space.reserveBytes/2 || file && own&LastFiles != 0
 }

@@ -73,7 +73,7 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	indirectWrites := g.Volume.Plan(q.entries, func() bool {
 		// Beside small writes the batches stay small, and each would hold up the log's disk for two flushes.
 		return !(slowFlush && !g.opt.OwnDisk && g.HasSmallWrites()) &&
-			g.hostFreeSpace().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites()
+			g.space.measured().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites()
 	})
 	clear(q.entries)
 	if n := len(indirectWrites); n > 0 {

@@ -156,7 +156,7 @@ func (g *Group) keepsLeadership(id uint64) bool {
 	if g.reachesMore(id) && !reported.diskStalled {
 		return true
 	}
-	return !reported.slowLog && (g.isAmple(reported.freeSpace) || !g.isAmple(g.hostFreeSpace()))
+	return !reported.slowLog && (g.space.isAmple(g.space.reported[id]) || !g.space.isAmple(g.space.measured()))
 }
 
 // watchLinks gives up the leadership if another member has better links. The leader calls it on

@@ -26,10 +26,6 @@ type memberLeadership struct {
 	answered  bool // the member has acknowledged an append
 	resyncing bool // it would ignore entries, because it is finishing an interrupted resync
 
-	// freeSpace is the free space that it has reported. It is 0 if it has reported none, or has
-	// stopped answering. A full disk is not 0, because it has flags.
-	freeSpace FreeSpace
-
 	// From its last heartbeat response.
 	backlog     backlog.Report // backlog.go
 	applyLags   bool           // lag.go

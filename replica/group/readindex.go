@@ -169,7 +169,7 @@ func (g *Group) queryVolume(op *volume.Op, res *volume.Result, repair func(*volu
 	}
 	*res = r
 	if op.Kind == volume.FSStat && r.Err == volume.OK {
-		g.addFreeSpace(&res.Space)
+		g.space.addFreeSpace(&res.Space)
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (g *Group) repairForWrite(ctx context.Context, bad *volume.BadBlock) (refus
 // entryFor returns the log entry for an admitted operation, or the reason why it is refused. It never
 // waits for a ticket. If the error is a *volume.BadBlock, that block has to be repaired first.
 func (g *Group) entryFor(ctx context.Context, op *volume.Op, enc []byte) (entry []byte, refused volume.Errno, err error) {
-	if refused = g.Volume.Refuses(op); refused == volume.OK && !g.hasSpaceFor(op) {
+	if refused = g.Volume.Refuses(op); refused == volume.OK && !g.space.hasSpaceFor(op) {
 		refused = volume.ENOSPC
 	}
 	if refused != volume.OK {

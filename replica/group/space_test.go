@@ -2,7 +2,6 @@ package group
 
 import (
 	"testing"
-	"time"
 
 	"go.etcd.io/raft/v3/quorum"
 )
@@ -23,10 +22,40 @@ type ownFreeSpace struct {
 
 func (o ownFreeSpace) Room() FreeSpace { return o.has }
 
+// newSpaceRules returns the rules of node 1, with a reserve of 100 MiB.
+func newSpaceRules(own FreeSpace, told map[uint64]FreeSpace, lost map[uint64]bool, voters quorum.JointConfig) *spaceRules {
+	s := &spaceRules{self: 1, host: ownFreeSpace{has: own}, net: reached{lost: lost}, reserveBytes: 100 << 20,
+		lease: &leaseKeeper{voters: voters}, reported: told}
+	s.update()
+	return s
+}
+
+// Goal: writes wait on a full leader if, and only if, the others may have the space.
+func TestSpace_AwaitsHandOver(t *testing.T) {
+	const full, ample = HoldsBack, 500<<20 | HoldsBack
+	for _, c := range []struct {
+		what string
+		own  FreeSpace
+		told map[uint64]FreeSpace
+		lost map[uint64]bool
+		want bool
+	}{
+		{"only the leader is full", full, map[uint64]FreeSpace{2: ample, 3: ample}, nil, true},
+		{"the others have not answered yet", full, nil, nil, true},
+		{"another is full too", full, map[uint64]FreeSpace{2: full, 3: ample}, nil, false},
+		{"another is lost", full, map[uint64]FreeSpace{2: ample}, map[uint64]bool{3: true}, false},
+		{"none is full", ample, map[uint64]FreeSpace{2: ample, 3: ample}, nil, false},
+	} {
+		if got := newSpaceRules(c.own, c.told, c.lost, quorum.JointConfig{{1: {}, 2: {}, 3: {}}}).awaitsHandOver(); got != c.want {
+			t.Errorf("%s: got %t", c.what, got)
+		}
+	}
+}
+
 // Goal: a volume has the space that a majority of its voters has, both while the membership changes, and no more than a node of the first
 // release has, which would take all and fail. Who is lost has none, unless no majority is left, which is
 // no full disk; who has not answered yet is taken for what the primary is.
-func TestGroup_FreeSpace(t *testing.T) {
+func TestSpace_OfMajority(t *testing.T) {
 	const mib = 1 << 20
 	three := quorum.JointConfig{quorum.MajorityConfig{1: {}, 2: {}, 3: {}}}
 	for _, c := range []struct {
@@ -50,13 +79,8 @@ func TestGroup_FreeSpace(t *testing.T) {
 		{"a move to a full node", 500*mib | HoldsBack, map[uint64]FreeSpace{2: 500*mib | HoldsBack, 3: HoldsBack, 4: HoldsBack}, nil,
 			quorum.JointConfig{three[0], quorum.MajorityConfig{1: {}, 3: {}, 4: {}}}, 0, true},
 	} {
-		g := &Group{self: 1, host: ownFreeSpace{has: c.own}, net: reached{lost: c.lost}, members: map[uint64]*member{}, opt: Options{ReserveBytes: 100 * mib}, election: time.Second}
-		g.lease.voters = c.voters
-		for node, free := range c.told {
-			g.member(node).leadership.freeSpace = free
-		}
-		g.updateQuorumSpace()
-		if free, files := g.FreeBytesLeft(), g.filesLeft(); free != c.free || files != c.files {
+		s := newSpaceRules(c.own, c.told, c.lost, c.voters)
+		if free, files := s.freeBytes(), s.filesLeft(); free != c.free || files != c.files {
 			t.Errorf("%s: %d MiB, files %t; want %d, %t", c.what, free/mib, files, c.free/mib, c.files)
 		}
 	}

@@ -34,7 +34,7 @@ func (g *Group) step(e *event) {
 			return
 		}
 	case raftpb.MsgApp, raftpb.MsgSnap:
-		if m.GetTerm() >= g.term && !g.compare(m) || g.holdsBack(m) {
+		if m.GetTerm() >= g.term && !g.compare(m) || g.entryFilter.holdsBack(m) {
 			return
 		}
 	case raftpb.MsgAppResp:
@@ -65,7 +65,7 @@ func (g *Group) step(e *event) {
 			now := g.when(e)
 			g.lease.answered(from, e.round, now)
 			g.lease.renew(v, now)
-			g.noteFreeSpace(from, e.freeSpace)
+			g.space.note(from, e.freeSpace)
 			sender := g.member(from)
 			sender.leadership.slowLog, sender.leadership.logReported = e.slow, true
 			if g.host.IsWitness(from) {
@@ -144,7 +144,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 	}
 	if leads {
 		g.lease.renew(g.view.Load(), now)
-		g.dropFreeSpaces(now)
+		g.space.dropSilent(now - g.election)
 		g.paceWrites(now)
 		g.directTraffic(now)
 		g.appended.note(g.logNow(now))
@@ -338,7 +338,7 @@ func (g *Group) send(m *raftpb.Message) {
 		putAdvice(m, g.member(to).leadership.traffic.advice)
 	case raftpb.MsgHeartbeatResp:
 		out.Round = g.lease.echo(to, m.GetTerm())
-		out.Free, out.Slow = uint64(g.hostFreeSpace()), g.host.SlowLog()
+		out.Free, out.Slow = uint64(g.space.measured()), g.host.SlowLog()
 		putLinkCost(m, g.linkCost(to))
 		putBacklog(m, g.ownBacklog())
 		putPortSpeed(m, g.opt.PortBytesPerSecond)
@@ -403,7 +403,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.traffic.begin(g.earlyApply.committed)
 		g.marks.begin(g.earlyApply.committed)
 		g.appended.begin(g.logNow(g.opt.Clock()))
-		g.updateQuorumSpace()
+		g.space.lead()
 		g.findExcluded(g.opt.Clock())
 		g.paceWrites(g.opt.Clock())
 	}

@@ -1,0 +1,136 @@
+package group
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/quorum"
+)
+
+// This file derives the free space of a majority. Only the owner of the Raft loop may call its functions.
+
+// lead forgets the reports of an earlier leadership.
+func (s *spaceRules) lead() {
+	clear(s.reported)
+	s.shortSince.Store(0)
+	s.update()
+}
+
+// note records the free space that a replica has reported.
+func (s *spaceRules) note(node uint64, r FreeSpace) {
+	if r != 0 && s.reported[node] != r { // 0: not reported
+		s.reported[node] = r
+		s.update()
+	}
+}
+
+// dropSilent forgets the free space of nodes that are unreachable, or have not answered since a time.
+func (s *spaceRules) dropSilent(since time.Duration) {
+	for node := range s.reported {
+		if !s.net.Connected(node) || s.lease.answeredAt(node) < since {
+			delete(s.reported, node)
+		}
+	}
+	s.update()
+}
+
+// voterValue adapts a per-voter value to quorum.AckedIndexer, to find the highest value that a
+// majority reaches.
+type voterValue func(node uint64) uint64
+
+func (f voterValue) AckedIndex(node uint64) (quorum.Index, bool) { return quorum.Index(f(node)), true }
+
+// update computes the free space that a majority of the voters has, and stores it in s.majority.
+// Every node of an older version also limits the result, because its replica would fail on a full
+// disk. If no majority responds, that is an outage and not a lack of space: clients are not told
+// that a disk is full, and requests wait for the other members.
+func (s *spaceRules) update() {
+	own := s.measured()
+	answers := func(node uint64) bool {
+		told := s.reported[node] != 0
+		if s.host.IsWitness(node) {
+			return true // a witness reports no free space and imposes no limit
+		}
+		// A connected node that has not answered yet will report in its first response.
+		return told || node == s.self || s.lease.answeredAt(node) == 0 && s.net.Connected(node)
+	}
+	lost := FewFiles | NoWrites
+	if s.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 {
+		if answers(node) {
+			return 1
+		}
+		return 0
+	})) == 0 {
+		lost = own
+	}
+	freeSpaceOf := func(node uint64) FreeSpace {
+		if r := s.reported[node]; r != 0 {
+			return r
+		}
+		if s.host.IsWitness(node) {
+			return s.leastFreeSpace(own)
+		}
+		if answers(node) {
+			return own
+		}
+		return lost
+	}
+	ofMajority := func(bytes voterValue) uint64 {
+		free := uint64(s.lease.voters.CommittedIndex(bytes))
+		for _, r := range s.reported {
+			if r&HoldsBack == 0 {
+				free = min(free, r.Bytes())
+			}
+		}
+		return free
+	}
+	s.majorityDataBytes.Store(ofMajority(func(node uint64) uint64 { return freeSpaceOf(node).Bytes() }))
+	s.completeDataBytes.Store(ofMajority(func(node uint64) uint64 {
+		if !answers(node) {
+			return s.mostFreeBytes(own)
+		}
+		return freeSpaceOf(node).Bytes()
+	}))
+	all := FreeSpace(ofMajority(func(node uint64) uint64 { return freeSpaceOf(node).usableBytes() })) &^ FreeSpaceFlags
+	for _, lack := range [...]FreeSpace{FewFiles, NoWrites} {
+		if s.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return uint64(^freeSpaceOf(node) & lack) })) == 0 {
+			all |= lack
+		}
+	}
+	s.majority.Store(uint64(all))
+	s.othersHaveSpace.Store(s.mayHaveAmpleMajority(answers))
+	if (all|own)&NoWrites == 0 && !s.awaitsHandOver() {
+		s.shortSince.Store(0)
+	}
+}
+
+// mayHaveAmpleMajority reports whether the other members with data are a majority, if those that lack space or do
+// not answer are left out.
+func (s *spaceRules) mayHaveAmpleMajority(answers func(node uint64) bool) bool {
+	return s.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 {
+		if r := s.reported[node]; node != s.self && !s.host.IsWitness(node) && answers(node) && (r == 0 || s.isAmple(r)) {
+			return 1
+		}
+		return 0
+	})) == 1
+}
+
+// leastFreeSpace returns the smallest free space among the responding voters that hold data. A witness
+// counts as having this much, so that a lack of space never costs the volume a copy.
+func (s *spaceRules) leastFreeSpace(own FreeSpace) FreeSpace {
+	least := own
+	for node := range s.lease.voters.IDs() {
+		if r := s.reported[node]; r != 0 {
+			least = FreeSpace(min(least.Bytes(), r.Bytes())) | (least|r)&FreeSpaceFlags
+		}
+	}
+	return least
+}
+
+// mostFreeBytes returns the largest free space among the responding members.
+func (s *spaceRules) mostFreeBytes(own FreeSpace) uint64 {
+	most := own.Bytes()
+	for _, r := range s.reported {
+		most = max(most, r.Bytes())
+	}
+	return most
+}

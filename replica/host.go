@@ -10,6 +10,7 @@ import (
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/expiry"
+	"trinas/replica/internal/lead"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/pool"
@@ -45,7 +46,7 @@ func (h *host) ReleaseBallast()               { h.space.ReleaseBallast() }
 func (h *host) Failed()                       { h.n.supervisor.ReportFailure(h.replica) }
 func (h *host) Room() group.FreeSpace         { return h.space.Free() }
 func (h *host) Quota() uint64                 { return h.n.cluster.Quota(volume.ID(h.id)) }
-func (h *host) SlowLog() bool                 { return h.n.slowLog() || h.replica.Pool.Health.IsImpaired() }
+func (h *host) SlowLog() bool                 { return h.slowness(h.n.id) != 0 }
 func (h *host) InTouch() []uint16             { return h.n.peers.LiveNodes() }
 func (h *host) KnowExact() bool               { return h.n.peers.AllSupport(volume.ID(h.id), peers.ExactOps) }
 func (h *host) KnowGrants() bool              { return h.n.peers.AllSupport(volume.ID(h.id), peers.ReadLeases) }
@@ -66,6 +67,23 @@ func (h *host) WinsSplit(node uint64) bool             { return h.n.links.SplitW
 func (h *host) KeepsTrash() bool               { return h.n.TrashTime(volume.ID(h.id)) > 0 }
 func (h *host) TrashPath(op *volume.Op) string { return expiry.TrashPath(h.replica.Volume, op) }
 func (h *host) MayRelease() bool               { return h.n.expiry.MayRelease(h.replica) }
+
+// slowness is group.Config.Slowness.
+func (h *host) slowness(node uint64) lead.Reason {
+	switch {
+	case h.n.oneWayLinks.concern(node):
+		return lead.OneWayLink
+	case node != h.n.id:
+		return 0
+	case h.n.wal.LacksSpace():
+		return lead.NoSpace
+	case h.n.speed.IsSlow():
+		return lead.SlowLog
+	case h.replica.Pool.Health.IsImpaired():
+		return lead.SlowPool
+	}
+	return 0
+}
 
 func (h *host) AwaitsFence() bool { return h.n.recovery.AwaitsFence(h.id) }
 
@@ -111,7 +129,9 @@ func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.Stat
 			return nil, fmt.Errorf("the free space of %s is unknown: check that disk", r.Pool.Path())
 		}
 	}
-	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(r.Pool), Net: n.net, Log: n.wal, Machine: sm, Host: &host{n, r, id, space},
+	h := &host{n, r, id, space}
+	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(r.Pool), Net: n.net, Log: n.wal, Machine: sm, Host: h,
+		Slowness:           h.slowness,
 		LostTail:           n.incarnations.LostTailOf(id),
 		LostTailExpired:    func() { n.incarnations.LostTailExpired(id) },
 		LostTailEnded:      func(writesLost bool) { n.incarnations.LostTailEnded(id, writesLost) },

@@ -20,7 +20,7 @@ func (n *Node) startMaintenance() {
 		n.peers.WatchOwnClock()
 		n.membership.Step(ctx)
 		n.addresses.Propose(ctx)
-		n.checkOneWayLinks(ctx)
+		n.oneWayLinks.check(ctx)
 		n.peers.PingIdle(ctx)
 		n.noteQuorumContact()
 		n.recovery.Step(ctx)
@@ -54,7 +54,7 @@ func (n *Node) tick(ticks int) {
 	}
 }
 
-// watchLog checks the speed of the log, and transfers the leaderships of the groups whose log or disk is slow.
+// watchLog checks the speed of the log.
 func (n *Node) watchLog() {
 	now := n.opt.Clock()
 	for _, g := range n.replicas.List() {
@@ -68,11 +68,6 @@ func (n *Node) watchLog() {
 			"path", n.opt.Disk.Path(datadir.LogDir), "slower_than", slowlog.Threshold)
 	case changed:
 		n.log.Info("the log's disk is fast again", "event", "log-fast", "path", n.opt.Disk.Path(datadir.LogDir))
-	}
-	for _, g := range n.replicas.List() {
-		if slow || g.Pool.Health.IsImpaired() {
-			g.Yield(g.Fast)
-		}
 	}
 }
 

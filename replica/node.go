@@ -27,6 +27,7 @@ import (
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/lead"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/membership"
 	"trinas/replica/internal/mutes"
@@ -113,7 +114,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 	var joined error
 	for _, g := range n.replicas.List() {
 		all.Go(func() {
-			if err := g.HandOver(ctx, 0); err != nil {
+			if err := g.HandOverFor(ctx, 0, lead.NodeStops); err != nil {
 				mu.Lock()
 				joined = errors.Join(joined, err)
 				mu.Unlock()
@@ -146,10 +147,6 @@ func (n *Node) logFailed(err error) {
 	}
 	n.log.Error("log failed", "event", "log-failed", "err", err)
 	n.env.Halt(fmt.Errorf("the log of this node has failed: %w; repair or replace the disk", err))
-}
-
-func (n *Node) slowLog() bool {
-	return n.speed.IsSlow() || n.wal.LacksSpace() || n.oneWayLinks.unreached.Load()
 }
 
 // ID returns the node's number in the cluster.

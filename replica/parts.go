@@ -101,6 +101,7 @@ func (n *Node) createPeerParts() {
 		Moved:         n.supervisor.Wake,
 	})
 	n.links = peers.NewLinks(n.peers, n.net, n.opt.Heartbeat, n.opt.Election)
+	n.oneWayLinks = oneWayLinks{peers: n.peers, replicas: n.replicas, net: n.net}
 	n.keys = keys.New(keys.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers,
 		Use:          func(id transport.Identity) error { return n.net.SetIdentity(id) },
 		Certify:      n.certified,

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -29,66 +28,69 @@ const (
 // oneWayLinks tracks the peers that this node can reach but that cannot reach it. Only maintain
 // updates it.
 type oneWayLinks struct {
-	missed    int         // consecutive rounds that found such a peer
-	told      atomic.Bool // sent as report.Overlooked
-	unreached atomic.Bool // a peer cannot reach this node, and a better leader exists
-	asked     time.Time   // when those peers were last asked to transfer leadership
+	peers    *peers.Table
+	replicas *local.Table
+	net      Network
+
+	missed int         // consecutive rounds that found such a peer
+	told   atomic.Bool // sent as report.Overlooked
+	asked  time.Time   // when those peers were last asked to transfer leadership
+	// sound lists the nodes without a one-way link, while this node has one.
+	sound atomic.Pointer[[]uint64]
 }
 
-// checkOneWayLinks moves leadership away from both ends of a one-way link: from this node, and from any
-// peer that cannot reach it.
-func (n *Node) checkOneWayLinks(ctx context.Context) {
+// concern reports whether a node should not lead because of a one-way link. If every node has one, it concerns none.
+func (o *oneWayLinks) concern(node uint64) bool {
+	sound := o.sound.Load()
+	return sound != nil && len(*sound) > 0 && !slices.Contains(*sound, node)
+}
+
+// check finds the one-way links. The ranking then moves this node's leaderships. The older node at the other
+// end has to be asked.
+func (o *oneWayLinks) check(ctx context.Context) {
 	var blind []uint64
-	for _, id := range n.peers.IDs() {
-		if n.net.Connected(id) && !n.net.Reached(id) {
+	for _, id := range o.peers.IDs() {
+		if o.net.Connected(id) && !o.net.Reached(id) {
 			blind = append(blind, id)
 		}
 	}
-	if n.oneWayLinks.missed++; len(blind) == 0 {
-		n.oneWayLinks.missed = 0
+	if o.missed++; len(blind) == 0 {
+		o.missed = 0
 	}
-	missed := n.oneWayLinks.missed >= unreachedLooks
-	n.oneWayLinks.told.Store(missed)
-	if !missed {
-		n.oneWayLinks.unreached.Store(false)
+	if o.told.Store(o.missed >= unreachedLooks); o.missed < unreachedLooks {
+		o.sound.Store(nil)
 		return
 	}
-	if time.Since(n.oneWayLinks.asked) < yieldAgain {
+	if time.Since(o.asked) < yieldAgain {
 		return
 	}
-	n.oneWayLinks.asked = time.Now()
+	o.asked = time.Now()
 	ctx, cancel := context.WithTimeout(ctx, yieldAgain)
 	defer cancel()
-	reports := n.peers.Gather(ctx)
-	fit := func(id uint64) bool {
-		return peers.AddressLog.ShownBy(id, reports[id]) && !reports[id].Overlooked && n.net.Reached(id)
+	var sound []uint64
+	for id, r := range o.peers.Gather(ctx) {
+		if peers.AddressLog.ShownBy(id, r) && !r.Overlooked && o.net.Reached(id) {
+			sound = append(sound, id)
+		}
 	}
-	better := slices.ContainsFunc(slices.Collect(maps.Keys(reports)), fit)
-	n.oneWayLinks.unreached.Store(better) // if every node has a one-way link, one must still lead
-	if !better {
-		return
-	}
-	for _, g := range n.replicas.List() {
-		switch leader := g.Leader(); {
-		case leader == n.id:
-			g.Yield(func(id uint64) bool { return g.Fast(id) && fit(id) })
-		case leader == 0: // the leader may be a peer whose messages do not arrive
-			n.askToYield(ctx, g, blind, fit)
+	o.sound.Store(&sound)
+	for _, g := range o.replicas.List() {
+		if g.Leader() == 0 { // the leader may be a peer whose messages do not arrive
+			o.askToYield(ctx, g, blind, sound)
 		}
 	}
 }
 
-// askToYield asks each of nodes to transfer the leadership of a group to a voter that fit accepts.
+// askToYield asks each of nodes to transfer the leadership of a group to a voter in sound.
 // A node that is not the leader does nothing.
-func (n *Node) askToYield(ctx context.Context, g *local.Replica, nodes []uint64, fit func(uint64) bool) {
-	st, _ := g.Status()
-	for _, to := range st.DataNodes() {
-		if to == n.id || !fit(to) {
+func (o *oneWayLinks) askToYield(ctx context.Context, g *local.Replica, nodes, sound []uint64) {
+	for _, to := range g.Voters().All() {
+		if !slices.Contains(sound, to) || o.peers.IsWitness(to) {
 			continue
 		}
 		for _, id := range nodes {
-			if _, err := n.net.Call(ctx, id, group.TransferCall(g.ID, to)); err != nil {
-				n.log.Debug("a node that does not find this one has not handed over", "peer", n.cluster.NodeName(id), "err", err)
+			if _, err := o.net.Call(ctx, id, group.TransferCall(g.ID, to)); err != nil {
+				g.Log.Debug("a node that does not find this one has not handed over", "peer", o.peers.Cluster.NodeName(id), "err", err)
 			}
 		}
 		return

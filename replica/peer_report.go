@@ -85,6 +85,7 @@ func (n *Node) ownReport() status.Report {
 		if vs.QuotaBytes = n.cluster.Quota(vs.ID); vs.QuotaBytes > 0 {
 			vs.DiskFreeBytes = g.DiskBytesLeft()
 		}
+		vs.PrimaryReason, vs.PrimaryReasonText = st.Handover.Reason.String(), st.Handover.Explain(n.cluster.NodeName(st.Handover.From))
 		vs.Full = vs.FreeBytes < volume.MaxIOBytes
 		if info := s.VolumeByID(vs.ID); info != nil {
 			vs.Verify = n.verifier.Status(&g.Verify, info.Created)

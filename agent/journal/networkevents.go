@@ -45,7 +45,6 @@ func networkEvents() []Event {
 		},
 		{
 			Name: "primary-leaves", ID: "e99b00209eba4e318e2c9063b0804c36", Level: slog.LevelWarn,
-			Every:   10 * time.Second,
 			Text:    "A primary hands over to a node with better links",
 			Meaning: "This node has faulty or fallback links to nodes that the other one reaches well. Guests pause for milliseconds.",
 			Next:    "trinas health names the links. Check their cables, switch ports, MTU and firewall rules.",

@@ -16,8 +16,14 @@ func volumeEvents() []Event {
 				"the cluster's own state.",
 		},
 		{
+			Name: "primary-handover", ID: "b70df28d9ad54320aa3a40e9a15f3bf9", Level: slog.LevelInfo,
+			Text: "A primary hands over to another node",
+			Meaning: "The event has the reason, and its code from trinas-network(7). Guests pause for milliseconds. Some reasons " +
+				"have their own events: primary-follows, primary-spread, primary-faster-port and primary-leaves.",
+		},
+		{
 			Name: "primary-follows", ID: "3ca7447f0818403fb7fe0ffa971846f2", Level: slog.LevelInfo,
-			Text: "A volume's primary has moved to the node that uses it",
+			Text: "A volume's primary is moving to the node that uses it",
 			Meaning: "At least three quarters of the volume's requests have come from that node for half a " +
 				"minute, for example after a guest has migrated. They now need no extra network hop.",
 		},

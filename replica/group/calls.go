@@ -84,7 +84,7 @@ func TransferCall(group, to uint64) []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64([]byte{callTransfer}, group), to)
 }
 
-// StayCall encodes a call that tells a group's leader that an admin has chosen it (follow.go).
+// StayCall encodes a call that tells a group's leader that an admin has chosen it.
 func StayCall(group uint64) []byte { return binary.LittleEndian.AppendUint64([]byte{callStay}, group) }
 
 // Answer handles a call from the node from and appends the response to reply. find returns this
@@ -113,7 +113,7 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	case req[0] == callKeep && len(body) >= copies.TokenBytes:
 		return g.answerKeep(copies.Token(body), body[copies.TokenBytes:], reply)
 	case req[0] == callStay:
-		g.stay()
+		g.view.Load().chosen.Store(true)
 		return reply, nil
 	case req[0] == callPropose:
 		return g.answerPropose(ctx, body, reply)

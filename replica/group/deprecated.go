@@ -2,7 +2,9 @@ package group
 
 import (
 	"context"
+	"slices"
 
+	"trinas/replica/internal/lead"
 	"trinas/replica/volume"
 )
 
@@ -35,7 +37,7 @@ type Changes = RecentWrites
 // Deprecated: Use FreeSpace.
 type Room = FreeSpace
 
-// Deprecated: Use HasFreeSpace.
+// Deprecated: See Yield.
 func (g *Group) Roomy(node uint64) bool { return g.HasFreeSpace(node) }
 
 // Deprecated: Use WitnessPosition.
@@ -63,3 +65,37 @@ func (g *Group) GiveBack(ctx context.Context) { g.CollectGarbage(ctx) }
 
 // Deprecated: Use FreeSpaceFlags.
 const RoomFlags = FreeSpaceFlags
+
+// Yield transfers leadership to the best member that fit accepts, if there is one.
+//
+// Deprecated: The group places its leader automatically. Use HandOver to request a transfer.
+func (g *Group) Yield(fit func(node uint64) bool) {
+	g.post(event{call: func() {
+		_, others := g.describeMembers(g.opt.Clock())
+		if to := lead.Successor(slices.DeleteFunc(others, func(m lead.Member) bool { return m.Behind || !fit(m.ID) })); to != 0 {
+			g.transferTo(to, lead.Requested)
+		}
+	}})
+}
+
+// Fast is an argument for Yield. It accepts a member with a fast log and good links.
+//
+// Deprecated: See Yield.
+func (g *Group) Fast(id uint64) bool {
+	l, reachesFewer := &g.member(id).leadership, g.links.reported[id].cost/lead.VoterCost > g.links.cost(id)/lead.VoterCost
+	return l.logReported && !l.slowLog && !isLinkFaulty(g.host, id) && (!reachesFewer || g.opt.DiskHealth.IsStalled())
+}
+
+// HasFreeSpace is Fast for a member that has more than its reserve.
+//
+// Deprecated: See Yield.
+func (g *Group) HasFreeSpace(node uint64) bool {
+	return g.Fast(node) && g.space.isAmple(g.space.reported[node])
+}
+
+// Writable is Fast for a member that has space for overwrites.
+//
+// Deprecated: See Yield.
+func (g *Group) Writable(node uint64) bool {
+	return g.Fast(node) && g.space.reported[node]&(HoldsBack|NoWrites) == HoldsBack
+}

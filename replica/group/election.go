@@ -28,8 +28,7 @@ import (
 //     (Witness_DataNodeLost).
 //   - A member of a newly created group campaigns at the next tick (Cluster_NewVolume).
 //
-// handover.go covers leadership transfer. links.go and split.go decide when a leader gives up its
-// leadership because of the network.
+// handover.go covers leadership transfer. placement.go decides when a leader gives up its leadership.
 
 // slowYield is how long a member with a slow log waits for others to campaign when there is no
 // leader. The wait is bounded because there may be no other candidate. The others notice the

@@ -98,7 +98,7 @@ func (g *Group) Forward(ctx context.Context, v *View, enc []byte, op *volume.Op,
 // shouldPush leaves out writes of partial blocks, because the leader may have to complete those.
 func (g *Group) shouldPush(plan *forwardingPlan, op *volume.Op) bool {
 	return plan.push && len(op.Data) >= admit.LargeBytes && (op.Offset|uint64(len(op.Data)))%blockBytes == 0 &&
-		!g.linkFaulty(plan.third) && !g.host.OnFallback(plan.third) && int64(g.opt.Clock()) >= g.forwarding.noPushBefore.Load()
+		!isLinkFaulty(g.host, plan.third) && !g.host.OnFallback(plan.third) && int64(g.opt.Clock()) >= g.forwarding.noPushBefore.Load()
 }
 
 // pushCopy sends a write to the third member, and reports whether that has kept it. The leader hears of the

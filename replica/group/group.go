@@ -32,6 +32,7 @@ import (
 	"trinas/replica/internal/backlog"
 	"trinas/replica/internal/copies"
 	"trinas/replica/internal/diskhealth"
+	"trinas/replica/internal/lead"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
@@ -147,7 +148,9 @@ type Group struct {
 	divergence     divergence
 	members        map[uint64]*member // by node; see Group.member
 	witnessTracker witnessTracker
-	links          linkState
+	links          linkWatch
+	commitWait     commitWait
+	placement      placement
 
 	witnessReaches NodeSet // the nodes that the witness last reported it can reach
 
@@ -159,7 +162,6 @@ type Group struct {
 	readBuffers       sync.Pool // of *[]byte, for queryOwnDisk
 
 	view           atomic.Pointer[View]
-	chosen         atomic.Pointer[View] // the leadership that an admin has asked for (follow.go)
 	entered        atomic.Pointer[promotedVoters]
 	voters         atomic.Pointer[quorum.Voters] // see Voters
 	electionWait   atomic.Pointer[ElectionWait]
@@ -206,6 +208,9 @@ type Config struct {
 	// AppliesLocalMerges is the same, even if a node's settings turn local merges off. Only such a merge
 	// can move a bad block.
 	AppliesLocalMerges func() bool
+	// Slowness returns the cause of Host.SlowLog for this node, or 0. For another node, it returns what its
+	// heartbeats cannot say. It must not block, and may be nil.
+	Slowness func(node uint64) lead.Reason
 
 	// LostTail is what the log has discarded of this member's records, or nil. If it is set,
 	// LostTailExpired is called when the member stops waiting for others, and LostTailEnded when it has
@@ -291,7 +296,7 @@ func Open(c Config) (*Group, error) {
 			g.Volume.AssumeWriteTime(backlog.HardDisk)
 		}
 	}
-	g.createRules()
+	g.createRules(c)
 	index, term := sm.Applied()
 	g.applied.set(index)
 	g.lostTail = newTailRecovery(c, index)
@@ -397,12 +402,16 @@ func Open(c Config) (*Group, error) {
 }
 
 // createRules creates the parts that decide for the group. Each has its own state.
-func (g *Group) createRules() {
+func (g *Group) createRules(c Config) {
 	opt := &g.opt
 	g.activations = activations{volume: g.Volume, host: g.host}
 	g.space = spaceRules{self: g.self, reserveBytes: opt.ReserveBytes, inFlightBytes: opt.inFlightBytes(), clock: opt.Clock,
 		logIsFull: g.wal.Cramped, host: g.host, net: g.net, volume: g.Volume, lease: &g.lease, reported: map[uint64]FreeSpace{}}
 	g.entryFilter = entryFilter{space: &g.space, applied: &g.applied, freeAheadSoon: g.freeAheadSoon}
+	g.links = linkWatch{self: g.self, host: g.host, election: opt.Election, voters: g.Voters, reported: map[uint64]reportedCost{}}
+	if g.placement.slowness = c.Slowness; c.Slowness == nil {
+		g.placement.slowness = func(uint64) lead.Reason { return 0 }
+	}
 }
 
 // Close stops the member. Waiting requests fail with ErrNotPrimary, the applier exits and the state

@@ -4,28 +4,17 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/quorum"
-	"go.etcd.io/raft/v3/raftpb"
-	"go.etcd.io/raft/v3/tracker"
+	"trinas/replica/internal/lead"
+	"trinas/replica/internal/quorum"
 )
 
-// This file moves the leadership to the member with the best network links.
+// This file compares a leader's network links with those of the other members.
 //
 // Raft keeps a leader for as long as its heartbeats are answered. But heartbeats also pass over
 // links that drop large packets, drop many packets, or have become very slow, and one broken link
-// does not cost a leader its majority. So the leader compares its links with those of the others:
-//
-//	the leader's links     another member's   the leader
-//	all good               any                stays
-//	faulty to some nodes   no better          stays: a shared fault must not cause elections
-//	faulty to some nodes   better             hands over after settleElections
-//	faulty to a majority   better             the same; if that fails or an entry is stalled,
-//	                                          it steps down and does not campaign
-//
-// Links to voters count for more than a slow log or little free space. If the link between two of
-// three voters is faulty, every majority includes the third. Another leader would wait for the same
-// disk, and block the guests of one node as well. Only a stalled disk still makes the third hand over.
+// does not cost a leader its majority. So the links are part of the ranking (placement.go). A leader
+// whose links to a majority are faulty may be unable to hand over. If another member has better links,
+// it then steps down, and does not campaign. A fault that all share must not cause elections.
 //
 // Members report the cost of their links in each heartbeat response (sparefields.go). Releases up to
 // 0.2.0 report no cost and are never considered better. The leader's heartbeats say whether an entry
@@ -51,194 +40,147 @@ type LinkFault struct {
 	Fallback bool // a fallback link carries the traffic well
 }
 
-// Costs of a link fault. A fault to a voter outweighs any number of faults to other nodes, and one
-// of those outweighs any number of faults that a fallback link covers.
-const (
-	fallbackCost = 1
-	nodeCost     = 1 << 8
-	voterCost    = 1 << 16
-)
+// isLinkFaulty reports whether neither the preferred link to node nor a fallback link works well.
+func isLinkFaulty(host Host, node uint64) bool {
+	return slices.Contains(host.LinkFaults(), LinkFault{Node: node})
+}
 
-// linkState holds a member's state for link-based leader placement. Times are on the group's clock.
-// Raft loop owner only.
-type linkState struct {
-	worseSince time.Duration // since when another member should lead; 0: none should
-	tried      time.Duration // time of the last handover attempt for that reason
+// linkWatch holds a member's knowledge of the links. Times are on the group's clock. Raft loop owner only.
+type linkWatch struct {
+	self     uint64
+	host     Host
+	election time.Duration
+	voters   func() quorum.Voters
+
+	reported   map[uint64]reportedCost // from each member's last heartbeat response
+	worseSince time.Duration           // since when another member should lead; 0: none should
 
 	abstainUntil time.Duration // this member does not campaign before this time
 	steppedAside bool          // it stepped down, and no other member has led since
 	stayUntil    time.Duration // it does not step down again before this time
-
-	waitingIndex uint64 // as leader: index of an entry that is not committed yet
-	waitingSince time.Duration
 }
 
-// statedCost is the link cost that a member has reported.
-type statedCost struct {
-	known bool // false if it has not answered yet, or is of a release that reports no cost
-	cost  uint64
-	at    time.Duration
+type reportedCost struct {
+	cost lead.LinkCost
+	at   time.Duration
 }
 
-// linkCost returns the total cost of this node's faulty links to data nodes. It omits the link to
+// cost returns the total cost of this node's faulty links to data nodes. It omits the link to
 // except, because two members that compare their costs share that link.
-func (g *Group) linkCost(except uint64) (cost uint64) {
-	for _, f := range g.host.LinkFaults() {
+func (l *linkWatch) cost(except uint64) (cost lead.LinkCost) {
+	for _, f := range l.host.LinkFaults() {
 		switch {
-		case f.Node == except || g.host.IsWitness(f.Node):
+		case f.Node == except || l.host.IsWitness(f.Node):
 		case f.Fallback:
-			cost += fallbackCost
-		case g.isVoter(f.Node):
-			cost += voterCost
+			cost += lead.FallbackCost
+		case l.voters().Contains(f.Node):
+			cost += lead.VoterCost
 		default:
-			cost += nodeCost
+			cost += lead.NodeCost
 		}
 	}
 	return cost
 }
 
-func (g *Group) isVoter(node uint64) (votes bool) {
-	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		votes = votes || id == node && !pr.IsLearner
-	})
-	return votes
-}
-
-// linkFaulty reports whether neither the preferred link to node nor a fallback link works well.
-func (g *Group) linkFaulty(node uint64) bool {
-	return slices.Contains(g.host.LinkFaults(), LinkFault{Node: node})
-}
-
-// linksMajority reports whether this leader has good links to a majority of the voters.
-func (g *Group) linksMajority() bool {
-	good := map[uint64]bool{}
-	for id := range g.lease.voters.IDs() {
-		good[id] = !g.linkFaulty(id)
+// costOf returns the cost of all links of another member, including the one to this leader. An advantage over
+// the leader counts only after settleElections.
+func (l *linkWatch) costOf(id uint64, now time.Duration) lead.LinkCost {
+	own := l.cost(0)
+	r, known := l.reported[id]
+	if !known {
+		return own
 	}
-	return g.lease.voters.VoteResult(good) == quorum.VoteWon
+	cost := r.cost + own - l.cost(id)
+	if l.worseSince == 0 || now-l.worseSince < settleElections*l.election {
+		return max(cost, own)
+	}
+	return cost
 }
 
-// hearCost records the link cost that a member reported in its heartbeat response.
-func (g *Group) hearCost(m *raftpb.Message, now time.Duration) {
-	cost, known := linkCostIn(m)
-	g.member(m.GetFrom()).link = statedCost{known: known, cost: cost, at: now}
+// hear records the cost in a member's heartbeat response.
+func (l *linkWatch) hear(id uint64, cost lead.LinkCost, known bool, now time.Duration) {
+	if l.reported[id] = (reportedCost{cost, now}); !known {
+		delete(l.reported, id)
+	}
 }
 
-// betterLinked returns the voters that have reported a lower link cost than this member's. It
-// ignores reports older than since.
-func (g *Group) betterLinked(since time.Duration) (ids []uint64) {
-	for id, m := range g.members {
-		if m.link.known && m.link.at >= since && m.link.cost < g.linkCost(id) && g.isVoter(id) {
-			ids = append(ids, id)
+// reachesMajority reports whether this leader has good links to a majority of the voters.
+func (l *linkWatch) reachesMajority() bool {
+	voters := l.voters()
+	return voters.HasMajority(slices.DeleteFunc(voters.All(), func(id uint64) bool { return isLinkFaulty(l.host, id) }))
+}
+
+// knowsBetter reports whether a voter has reported a lower cost than this member's since a time.
+func (l *linkWatch) knowsBetter(since time.Duration) bool {
+	for id, r := range l.reported {
+		if r.at >= since && r.cost < l.cost(id) && l.voters().Contains(id) {
+			return true
 		}
 	}
-	return ids
+	return false
 }
 
-// worseLinked reports whether a member has worse links than this one, and so would hand the
-// leadership back.
-func (g *Group) worseLinked(id uint64) bool { return g.member(id).link.cost > g.linkCost(id) }
-
-// reachesMore reports whether a member has good links to more voters than this one.
-func (g *Group) reachesMore(id uint64) bool {
-	return g.member(id).link.cost/voterCost < g.linkCost(id)/voterCost
-}
-
-// reachesFewer reports whether a member has good links to fewer voters than this one.
-func (g *Group) reachesFewer(id uint64) bool {
-	return g.member(id).link.cost/voterCost > g.linkCost(id)/voterCost
-}
-
-// keepsLeadership reports whether a member with better links would keep the leadership. One with a
-// slow log or a full disk hands it back at once if this member is Fast in its view.
-func (g *Group) keepsLeadership(id uint64) bool {
-	reported := g.member(id).leadership
-	if g.reachesMore(id) && !reported.diskStalled {
-		return true
-	}
-	return !reported.slowLog && (g.space.isAmple(g.space.reported[id]) || !g.space.isAmple(g.space.measured()))
-}
-
-// watchLinks gives up the leadership if another member has better links. The leader calls it on
-// each tick.
-func (g *Group) watchLinks(now time.Duration) {
-	l := &g.links
-	var better []uint64
-	if len(g.host.LinkFaults()) > 0 {
-		better = g.betterLinked(now - g.election)
-	}
-	split := g.losesSplit(now)
-	settle := settleElections * g.election
-	if len(better) == 0 && !split {
+// tick returns the reason why this leader must step down now, or "".
+func (l *linkWatch) tick(now time.Duration, losesSplit, commitWaits bool) string {
+	settle := settleElections * l.election
+	if !losesSplit && !l.knowsBetter(now-l.election) {
 		// The reports cross the faulty links. A gap between two must not restart the wait.
-		if l.worseSince != 0 && len(g.betterLinked(now-settle)) == 0 {
+		if l.worseSince != 0 && !l.knowsBetter(now-settle) {
 			l.worseSince = 0
 		}
-		return
+		return ""
 	}
 	if l.worseSince == 0 {
 		l.worseSince = now
 	}
-	lasted := now - l.worseSince
-	switch {
-	case split:
+	switch lasted := now - l.worseSince; {
+	case losesSplit:
 		if lasted >= settle/2 {
-			g.stepAside(now, "the link between the two nodes with data is down, and the other one is to serve")
+			return "the link between the two nodes with data is down, and the other one is to serve"
 		}
-	case now >= l.stayUntil && !g.linksMajority() && (lasted >= settle+g.election || lasted >= g.election/2 && g.commitWaits(now)):
-		g.stepAside(now, "its links to a majority of the replicas are faulty")
-	case lasted >= settle && now-l.tried >= settle:
-		l.tried = now
-		fit := func(id uint64) bool { return slices.Contains(better, id) && g.keepsLeadership(id) }
-		if to := g.yield(fit); to != 0 {
-			g.Log.Warn("handing over to a node with better network links", "event", "primary-leaves", "peer", g.host.NameOf(to))
-		}
+	case now >= l.stayUntil && !l.reachesMajority() && (lasted >= settle+l.election || lasted >= l.election/2 && commitWaits):
+		return "its links to a majority of the replicas are faulty"
 	}
+	return ""
 }
 
-// stepAside makes this leader step down and abstain from the following election.
-func (g *Group) stepAside(now time.Duration, reason string) {
-	g.Log.Warn("this node steps down as primary", "event", "primary-steps-down", "reason", reason)
-	g.abstain(now)
-	g.endTerm(now)
-}
-
-func (g *Group) abstain(now time.Duration) {
-	g.links.abstainUntil, g.links.steppedAside = now+abstainElections*g.election, true
+func (l *linkWatch) abstain(now time.Duration) {
+	l.abstainUntil, l.steppedAside = now+abstainElections*l.election, true
 }
 
 // abstains reports whether this member neither sends nor answers pre-votes. It has the longest log,
 // so it would win again. Its term is also ahead, so a rejection from it would end another member's
 // campaign.
-func (g *Group) abstains() bool {
-	return g.links.steppedAside && g.opt.Clock() < g.links.abstainUntil
-}
+func (l *linkWatch) abstains(now time.Duration) bool { return l.steppedAside && now < l.abstainUntil }
 
-// noteLeader updates the link state after a change of leader or term. 0 means no leader.
-func (g *Group) noteLeader(before, leader uint64) {
-	l, now := &g.links, g.opt.Clock()
-	l.worseSince, l.waitingIndex = 0, 0
+// noteLeader is called after a change of leader or term. 0 means no leader.
+func (l *linkWatch) noteLeader(before, leader uint64, now time.Duration) {
+	l.worseSince = 0
 	switch {
-	case leader == g.self && l.steppedAside:
-		l.stayUntil = now + retryElections*g.election
-	case leader == 0 && before == g.self && now >= l.stayUntil && len(g.betterLinked(now-abstainElections*g.election)) > 0 && !g.linksMajority():
-		g.abstain(now) // Raft stepped down before watchLinks did
+	case leader == l.self && l.steppedAside:
+		l.stayUntil = now + retryElections*l.election
+	case leader == 0 && before == l.self && now >= l.stayUntil && l.knowsBetter(now-abstainElections*l.election) && !l.reachesMajority():
+		l.abstain(now) // Raft stepped down before tick said so
 	}
 	if leader != 0 {
 		l.steppedAside = false
 	}
 }
 
-// noteWaiting tracks how long the log has been waiting for a commit. It watches the last durable
-// entry until that is committed, then picks the next. The leader calls it on each tick.
-func (g *Group) noteWaiting(now time.Duration) {
-	if l := &g.links; l.waitingIndex <= g.earlyApply.committed {
-		l.waitingIndex, l.waitingSince = g.durable, now
+// commitWait tracks how long a leader's log has been waiting for a commit.
+type commitWait struct {
+	index uint64
+	since time.Duration
+}
+
+// tick watches the last durable entry until that is committed, and then picks the next.
+func (w *commitWait) tick(durable, committed uint64, now time.Duration) {
+	if w.index <= committed {
+		w.index, w.since = durable, now
 	}
 }
 
-// commitWaits reports whether an entry has been on this leader's disk for an election timeout
-// without being committed.
-func (g *Group) commitWaits(now time.Duration) bool {
-	return g.links.waitingIndex > g.earlyApply.committed && now-g.links.waitingSince >= g.election
+// beganBy reports whether an entry that was on this leader's disk at that time is still uncommitted.
+func (w *commitWait) beganBy(at time.Duration, committed uint64) bool {
+	return w.index > committed && w.since <= at
 }

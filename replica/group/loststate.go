@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"trinas/replica/internal/lead"
 )
 
 // This file recovers a member that has lost state which it had acknowledged: votes or entries.
@@ -164,7 +166,7 @@ func (g *Group) PeerLostState(node, loss uint64) (term uint64, needed, handOver 
 // can lead, has a witness elect it again. The attempt may fail, in which case the member that needs
 // the new term asks again.
 func (g *Group) BeginTerm(ctx context.Context) {
-	if g.HandOver(ctx, 0) == nil || ctx.Err() != nil {
+	if g.HandOverFor(ctx, 0, lead.LostState) == nil || ctx.Err() != nil {
 		return
 	}
 	g.post(event{call: func() {

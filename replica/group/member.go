@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"trinas/replica/internal/backlog"
+	"trinas/replica/internal/lead"
 )
 
 // member is this node's record of one member of the group. The zero value means that nothing is
@@ -14,8 +15,7 @@ type member struct {
 	heardAt   time.Duration
 	everHeard bool
 
-	loss peerLoss   // the state that it has lost (loststate.go)
-	link statedCost // the link cost in its last heartbeat response (links.go)
+	loss peerLoss // the state that it has lost (loststate.go)
 
 	leadership memberLeadership
 }
@@ -30,7 +30,8 @@ type memberLeadership struct {
 	backlog     backlog.Report // backlog.go
 	applyLags   bool           // lag.go
 	diskStalled bool           // owndisk.go
-	keepsCopies bool           // it understands references (references.go)
+	release     lead.Release
+	keepsCopies bool // it understands references (references.go)
 	// portBytesPerSecond is the speed of its network port, or 0 if that is unknown.
 	portBytesPerSecond int64
 

@@ -8,6 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
+
+	"trinas/replica/internal/lead"
 )
 
 // caughtUpEntries is how many entries a learner may lack and still be promoted to voter. It allows
@@ -63,13 +65,9 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 		return 0, true
 	case slices.Contains(extra, g.self):
 		// Transfer the leadership before this member is removed, to avoid an election timeout.
-		to := g.chooseTransferTarget(func(id uint64) bool { return slices.Contains(want, id) && !slices.Contains(missing, id) })
-		if to != 0 && st.LeadTransferee == 0 {
-			g.lease.giveUp(g.view.Load(), g.opt.Clock())
-			g.raft.TransferLeader(to)
-			return 0, false
-		}
-		if to != 0 {
+		_, others := g.describeMembers(g.opt.Clock())
+		if to := lead.Successor(slices.DeleteFunc(others, func(m lead.Member) bool { return !slices.Contains(want, m.ID) })); to != 0 {
+			g.transferTo(to, lead.ReplicaMoves)
 			return 0, false
 		}
 		// None of the current voters that stay can take over. The joint change adds the new voters,

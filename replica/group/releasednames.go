@@ -11,8 +11,6 @@ import (
 
 func (o *Options) inFlightBytes() int64 { return o.UnderWayBytes }
 
-func (g *Group) loadScore(node uint64) int { return g.host.Burden(node) }
-
 func (g *Group) allowsIndirectWrites() bool { return g.host.Deposits() }
 
 func (g *Group) prepareIndirectEntries() error { return g.host.KeepReceipts() }

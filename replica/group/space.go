@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/internal/lead"
 	"trinas/replica/volume"
 )
 
@@ -41,6 +42,17 @@ func (s *spaceRules) measured() FreeSpace { return s.host.Room() }
 // isAmple reports whether a node with free space r is short of neither bytes nor inodes.
 func (s *spaceRules) isAmple(r FreeSpace) bool {
 	return r.Bytes() >= s.reserveBytes && r&(FewFiles|NoWrites) == 0
+}
+
+// lackOf returns what free space r means for the ranking. The cluster's own state needs none.
+func (s *spaceRules) lackOf(r FreeSpace) lead.Space {
+	switch {
+	case s.volume == nil || r == 0 || s.isAmple(r): // 0: not reported
+		return lead.Ample
+	case r&(HoldsBack|NoWrites) == HoldsBack:
+		return lead.Full
+	}
+	return lead.NoWrites
 }
 
 // isShort reports whether a node with free space r must reject entries that need space.

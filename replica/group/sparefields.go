@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/internal/backlog"
+	"trinas/replica/internal/lead"
 )
 
 // This file reads and writes the values that travel in Raft's messages, in fields that Raft does not
@@ -28,10 +29,13 @@ import (
 //	                                 Index       its time for a seek, in ns
 //	                                 Vote        1: it lags in applying        lag.go
 //	                                             2: its disk is stalled        owndisk.go
-//	                                 Commit      1 + its port's bytes a second follow.go
+//	                                 Commit      1 + its port's bytes a second placement.go
 //	                                             if set, it keeps copies       references.go
+//	                                 Reject      it uses the ranking           placement.go
 //	                    witness      RejectHint  the nodes that it reaches     split.go
 //	                                 LogTerm     its durable position's Number witnessposition.go
+//	timeout now         leader       RejectHint  the reason for the handover   placement.go
+//	                                 Reject      it ends an admin's choice
 //	granted vote        witness      RejectHint  the nodes that it reaches     split.go
 //	pre-vote            data member  RejectHint  1: it has lost a durable tail losttail.go
 //	pre-vote response   data member  RejectHint  the same
@@ -99,13 +103,35 @@ func witnessPositionIn(m *raftpb.Message) WitnessPosition {
 		Primary: m.GetFrom(), Open: m.GetVote() != 0}
 }
 
-func putLinkCost(m *raftpb.Message, cost uint64) { m.RejectHint = proto.Uint64(1 + cost) }
+func putLinkCost(m *raftpb.Message, cost lead.LinkCost) {
+	m.RejectHint = proto.Uint64(1 + uint64(cost))
+}
 
-func linkCostIn(m *raftpb.Message) (cost uint64, ok bool) {
+func linkCostIn(m *raftpb.Message) (cost lead.LinkCost, ok bool) {
 	if m.GetRejectHint() == 0 {
 		return 0, false
 	}
-	return m.GetRejectHint() - 1, true
+	return lead.LinkCost(m.GetRejectHint() - 1), true
+}
+
+func putRanks(m *raftpb.Message) { m.Reject = proto.Bool(true) }
+
+func releaseIn(m *raftpb.Message) lead.Release {
+	if m.GetReject() {
+		return lead.Ranks
+	}
+	if _, stated := portSpeedIn(m); stated {
+		return lead.Release06
+	}
+	return lead.Release05
+}
+
+func putHandover(m *raftpb.Message, h lead.Handover) {
+	m.RejectHint, m.Reject = proto.Uint64(uint64(h.Reason)), proto.Bool(h.EndsChoice)
+}
+
+func handoverIn(m *raftpb.Message) lead.Handover {
+	return lead.Handover{Reason: lead.ReasonOf(m.GetRejectHint()), From: m.GetFrom(), EndsChoice: m.GetReject()}
 }
 
 func putBacklog(m *raftpb.Message, r backlog.Report) {

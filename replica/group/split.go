@@ -38,14 +38,14 @@ func (g *Group) losesSplit(now time.Duration) bool {
 	witness := k.witnesses[0]
 	for other, p := range k.lags {
 		// atFault: if the link to other is bad too, then both of this node's links are bad.
-		atFault := g.linkFaulty(witness) || !g.witnessReaches.has(g.self)
+		atFault := isLinkFaulty(g.host, witness) || !g.witnessReaches.has(g.self)
 		if !g.witnessReaches.has(other) || !atFault && !g.host.WinsSplit(other) {
 			return false
 		}
 		// A member can also be excluded for a slow disk. In that case large probes still pass.
 		verified := g.host.LinkVerified(other)
 		cut := !g.net.Connected(other) || now-verified > 5*g.election/2 || p.out && verified < p.outSince-g.election/2 ||
-			atFault && g.linkFaulty(other)
+			atFault && isLinkFaulty(g.host, other)
 		if !cut || now-verified > splitElections*g.election {
 			return false
 		}

@@ -8,19 +8,21 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 
+	"trinas/replica/internal/lead"
 	"trinas/replica/internal/quorum"
 )
 
 // Status is the state of a group as seen by one member.
 type Status struct {
-	Leads   bool
-	Term    uint64
-	Commit  uint64              // index of the newest entry that is known to be committed
-	Voters  []uint64            // sorted by ID; includes both halves of a joint configuration
-	Keepers []uint64            // the voters that are not witnesses
-	Joint   bool                // the configuration is joint
-	Moving  bool                // the configuration is joint, or has a learner
-	Members map[uint64]Progress // as leader: all voters and learners
+	Leads    bool
+	Term     uint64
+	Commit   uint64              // index of the newest entry that is known to be committed
+	Voters   []uint64            // sorted by ID; includes both halves of a joint configuration
+	Keepers  []uint64            // the voters that are not witnesses
+	Joint    bool                // the configuration is joint
+	Moving   bool                // the configuration is joint, or has a learner
+	Members  map[uint64]Progress // as leader: all voters and learners
+	Handover lead.Handover       // as leader: why it leads
 
 	voters quorum.Voters
 }
@@ -88,6 +90,10 @@ func (g *Group) status() Status {
 			p.UpToDate = p.UpToDate && follows && g.upToDate(pr.Match, st.GetCommit())
 		}
 		s.Members[id] = p
+	}
+	view := g.view.Load()
+	if s.Handover = view.handover; view.chosen.Load() {
+		s.Handover = lead.Handover{Reason: lead.Chosen}
 	}
 	s.Keepers = slices.DeleteFunc(slices.Clone(s.Voters), g.host.IsWitness)
 	return s

@@ -25,7 +25,7 @@ func (g *Group) step(e *event) {
 	}
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		if g.hasNoConfig() || m.GetType() == raftpb.MsgPreVote && g.abstains() {
+		if g.hasNoConfig() || m.GetType() == raftpb.MsgPreVote && g.links.abstains(g.opt.Clock()) {
 			return
 		}
 		// Read the clock instead of using the event's earlier time: a request that is held after
@@ -54,6 +54,8 @@ func (g *Group) step(e *event) {
 		if g.host.IsWitness(from) {
 			g.witnessReaches = reachedNodesIn(m)
 		}
+	case raftpb.MsgTimeoutNow:
+		g.placement.incoming, g.placement.incomingTerm = handoverIn(m), m.GetTerm()+1
 	case raftpb.MsgHeartbeat:
 		if m.GetTerm() >= g.term {
 			g.lease.promise(from, m.GetTerm(), e.round, g.when(e))
@@ -72,9 +74,10 @@ func (g *Group) step(e *event) {
 				g.witnessReaches = reachedNodesIn(m)
 				g.hearWitness(m)
 			} else {
-				g.hearCost(m, now)
+				cost, known := linkCostIn(m)
+				g.links.hear(from, cost, known, now)
 				sender.leadership.backlog, sender.leadership.applyLags = backlogIn(m), applyLagsIn(m)
-				sender.leadership.diskStalled = diskStalledIn(m)
+				sender.leadership.diskStalled, sender.leadership.release = diskStalledIn(m), releaseIn(m)
 				sender.leadership.portBytesPerSecond, sender.leadership.keepsCopies = portSpeedIn(m)
 			}
 		}
@@ -152,9 +155,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.findExcluded(now)
 		g.updateWitnessPosition(now)
 		g.sendCommits()
-		g.moveLeaderToClient(now)
-		g.noteWaiting(now)
-		g.watchLinks(now)
+		g.placeLeader(now)
 		g.regainLease(now)
 	}
 }
@@ -332,14 +333,15 @@ func (g *Group) send(m *raftpb.Message) {
 		if out.Round = int64(g.moment); out.Round == 0 {
 			out.Round = int64(g.opt.Clock())
 		}
-		if g.commitWaits(time.Duration(out.Round)) {
+		if g.commitWait.beganBy(time.Duration(out.Round)-g.election, g.earlyApply.committed) {
 			putCommitsStalled(m)
 		}
 		putAdvice(m, g.member(to).leadership.traffic.advice)
 	case raftpb.MsgHeartbeatResp:
 		out.Round = g.lease.echo(to, m.GetTerm())
 		out.Free, out.Slow = uint64(g.space.measured()), g.host.SlowLog()
-		putLinkCost(m, g.linkCost(to))
+		putLinkCost(m, g.links.cost(to))
+		putRanks(m)
 		putBacklog(m, g.ownBacklog())
 		putPortSpeed(m, g.opt.PortBytesPerSecond)
 		if g.opt.DiskHealth.IsStalled() {
@@ -347,8 +349,10 @@ func (g *Group) send(m *raftpb.Message) {
 		} else if g.applyLags() {
 			putApplyLags(m)
 		}
+	case raftpb.MsgTimeoutNow:
+		putHandover(m, g.placement.outgoing)
 	case raftpb.MsgPreVote:
-		if g.resuming || g.abstains() || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
+		if g.resuming || g.links.abstains(g.opt.Clock()) || g.host.SlowLog() && g.campaign.yields(g.opt.Clock()) {
 			return // do not campaign: other members are better candidates
 		}
 		g.lostTail.markLostTail(m)
@@ -399,7 +403,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		for _, m := range g.members {
 			m.leadership = memberLeadership{}
 		}
-		g.uncounted = uncounted{}
+		g.uncounted, g.commitWait, v.handover = uncounted{}, commitWait{}, g.placement.begin(v.Term)
 		g.traffic.begin(g.earlyApply.committed)
 		g.marks.begin(g.earlyApply.committed)
 		g.appended.begin(g.logNow(g.opt.Clock()))
@@ -412,7 +416,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.campaign.lost(now, g.lease.heard(old.Leader, now))
 	}
 	g.campaign.changed(v.Leader)
-	g.noteLeader(old.Leader, v.Leader)
+	g.links.noteLeader(old.Leader, v.Leader, g.opt.Clock())
 	g.view.Store(v)
 	if old.Leader == g.self {
 		clear(g.commits)

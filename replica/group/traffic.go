@@ -159,7 +159,7 @@ func (g *Group) judgeFollower(id uint64, pr *tracker.Progress, now time.Duration
 	case !lags:
 		m.state = keepingUp
 	case pr.IsLearner, pr.State == tracker.StateSnapshot, l.resyncing, pr.Match < t.large[0].index,
-		l.slowLog, l.diskStalled, g.linkFaulty(id), !member.heardWithin(silentBeats*g.opt.Heartbeat, now),
+		l.slowLog, l.diskStalled, isLinkFaulty(g.host, id), !member.heardWithin(silentBeats*g.opt.Heartbeat, now),
 		m.stalledTicks >= lagTicks, speed*backlog.Outlier < t.committed.perSecond:
 		m.state = farBehind
 	default:

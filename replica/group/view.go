@@ -4,16 +4,21 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"trinas/replica/internal/lead"
 )
 
 // View is this node's knowledge of a group's leadership. Whenever the leader or term changes, a new
-// View is created and the old one ends. All fields except leaseUntil are immutable.
+// View is created and the old one ends. Only its atomic fields change.
 type View struct {
 	Leader  uint64 // 0: unknown
 	Term    uint64
 	readyAt uint64 // as leader: index of the term's first entry; reads wait until it is applied
 
 	leaseUntil atomic.Int64 // as leader: reads are safe before this time on the group's clock
+
+	handover lead.Handover // as leader: how it has become that
+	chosen   atomic.Bool   // as leader: an admin has asked for this leadership
 
 	ctx context.Context // ends with the view, which cancels calls to the leader
 	end context.CancelFunc

@@ -156,11 +156,11 @@ func (e *endpoint) Send(to uint64, ms []transport.Message) (dropped bool) {
 			if older && group.IsTimed(m.Raft) {
 				m.Raft.RejectHint = nil // it states nothing about links
 			}
-			switch m.Raft.GetType() { // it knows no references
+			switch m.Raft.GetType() { // it knows neither references nor the ranking
 			case raftpb.MsgHeartbeat:
 				m.Raft.Index = nil
 			case raftpb.MsgHeartbeatResp:
-				m.Raft.Commit = nil
+				m.Raft.Commit, m.Raft.Reject = nil, nil
 			}
 		}
 	}

@@ -153,13 +153,12 @@ func (c *cli) volumePrimary() *cobra.Command {
 	return &cobra.Command{
 		Use:   "primary NAME [NODE]",
 		Short: "Hand a volume's primary over to another node",
-		Long: `Makes NODE the primary of a volume. Without NODE it chooses among the replicas that are nearly
-current, by their health, load and network port. A replica that is resyncing is refused. One that is
-behind or has faulty network links is refused after 15 seconds.
+		Long: `Makes NODE the primary of a volume. Without NODE, the best other replica takes over. A replica that
+is resyncing is refused. One that is behind, or has a worse fault than the primary, is refused after
+15 seconds.
 
-You rarely need this. The primary moves automatically to a node that sends at least three quarters
-of the volume's requests for half a minute, for example after a guest has migrated. It avoids a
-much slower network port. A NODE that you name stays the primary regardless, until a fault or a
+You rarely need this. The primary moves automatically, in the order that trinas-network(7) lists, and
+"trinas volume show" gives the reason. A NODE that you name stays the primary until a fault or a
 restart. Without NODE, the automatic choice resumes.`,
 		Example:           `  trinas volume primary vms n2`,
 		Args:              cobra.RangeArgs(1, 2),

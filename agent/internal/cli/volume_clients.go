@@ -90,6 +90,9 @@ func volumeText(v replica.VolumeStatus) string {
 	w := term.NewTable()
 	replicaLines(w, v)
 	freeSpaceLine(w, v)
+	if v.PrimaryReasonText != "" {
+		w.Printf("%s is the primary because %s.\n", v.Primary, v.PrimaryReasonText)
+	}
 	for _, key := range slices.Sorted(maps.Keys(v.Settings)) {
 		w.Printf("%s: %s\n", key, v.Settings[key])
 	}

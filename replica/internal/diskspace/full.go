@@ -9,8 +9,7 @@ import (
 	"trinas/replica/internal/datadir"
 )
 
-// Watch logs when the pool becomes full or has free space again. While it is full, it transfers this
-// node's leaderships of its volumes.
+// Watch logs when the pool becomes full or has free space again.
 func (p *Space) Watch() {
 	m := p.m
 	dir, err := p.pool.Dir()
@@ -39,15 +38,6 @@ func (p *Space) Watch() {
 		return
 	}
 	p.ballast.Store(false) // the ballast may get used up, so create it again later
-	for g := range m.Replicas.In(p.pool) {
-		if g.Volume == nil {
-			continue
-		}
-		g.Yield(g.HasFreeSpace)
-		if p.Free()&group.NoWrites != 0 {
-			g.Yield(g.Writable)
-		}
-	}
 }
 
 // ensureBallast creates the pool's ballast, a file that reserves space for a full disk. Its size is a

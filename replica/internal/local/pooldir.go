@@ -10,6 +10,7 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/lead"
 	"trinas/replica/internal/pool"
 )
 
@@ -31,7 +32,7 @@ func (sv *Supervisor) MovePool(ctx context.Context, name, path string, checkSpac
 			if err := sv.CheckStop(ctx, g); err != nil {
 				return fmt.Errorf("volume %s: %w; run the command again once trinas node ok-to-stop agrees", g.Name, err)
 			}
-			if err := g.HandOver(ctx, 0); err != nil {
+			if err := g.HandOverFor(ctx, 0, lead.ReplicaMoves); err != nil {
 				return err
 			}
 		}

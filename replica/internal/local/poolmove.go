@@ -13,6 +13,7 @@ import (
 	"trinas/replica/group"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/lead"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -285,7 +286,7 @@ func (sv *Supervisor) leaveService(ctx context.Context, g *Replica) (resume func
 		err = errors.New("the replica is slow to apply its log")
 	} else if err = sv.CheckStop(ctx, g); err == nil { // another node may have failed meanwhile
 		// This comes last. A check would fail during the election, and the leadership may soon return.
-		err = g.HandOver(ctx, 0)
+		err = g.HandOverFor(ctx, 0, lead.ReplicaMoves)
 	}
 	if err != nil {
 		resume()

@@ -9,6 +9,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/lead"
 	"trinas/replica/internal/quorum"
 )
 
@@ -36,7 +37,7 @@ func (rg *Registry) Step(ctx context.Context) {
 		if m.ID == rg.Self {
 			ctx, cancel := context.WithTimeout(ctx, catalog.Timeout)
 			defer cancel()
-			_ = g.HandOver(ctx, 0) // the next leader removes this node
+			_ = g.HandOverFor(ctx, 0, lead.ReplicaMoves) // the next leader removes this node
 			return
 		}
 		err = g.ChangeMember(group.RemoveMember, m.ID)

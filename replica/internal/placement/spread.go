@@ -8,7 +8,7 @@ import (
 
 // A primary does more work than a secondary, and sends each write twice. After a reboot, one node may
 // be the primary of every volume. This file spreads the primaries of busy volumes over the nodes.
-// A volume that one node uses most keeps its primary there (group/follow.go).
+// A volume that one node uses most keeps its primary there (group/senders.go).
 
 const (
 	spreadEvery = 10 * time.Second

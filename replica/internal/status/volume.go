@@ -18,6 +18,10 @@ type VolumeStatus struct {
 	Term      uint64    `json:"term"`
 	Files     uint64    `json:"files"`
 	UsedBytes uint64    `json:"used_bytes"`
+	// PrimaryReason says why that node is the primary, as one of the codes in trinas-network(7). PrimaryReasonText
+	// says so in words. Primaries up to release 0.6.0 omit both.
+	PrimaryReason     string `json:"primary_reason,omitempty"`
+	PrimaryReasonText string `json:"primary_reason_text,omitempty"`
 	// FreeBytes is how much more data a majority of the replicas can store within the quota, or 0 if
 	// that is unknown.
 	FreeBytes uint64 `json:"free_bytes"`

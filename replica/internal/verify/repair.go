@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/replica/internal/lead"
 	"trinas/replica/text"
 	"trinas/replica/volume"
 )
@@ -130,7 +131,7 @@ func (p *pass) handOver(ctx context.Context, good []uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.vf.CallTimeout)
 	defer cancel()
-	if err := p.g.HandOver(ctx, good[0]); err != nil {
+	if err := p.g.HandOverFor(ctx, good[0], lead.DamagedReplica); err != nil {
 		return nil // the verification continues here
 	}
 	return errNotLeader

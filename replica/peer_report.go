@@ -78,6 +78,7 @@ func (n *Node) ownReport() status.Report {
 		if out.Groups[g.ID] = n.reportGroup(g, &st); g.Volume == nil {
 			continue
 		}
+		(*status.Problems)(&out.Problems).AddSlowReplicas(g.Name, &st, n.cluster.NodeName)
 		stat := g.Volume.Stat()
 		vs := VolumeStatus{ID: volume.ID(g.ID), Name: g.Volume.Info().Name, Primary: n.identity.Name,
 			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft(), Merges: g.Merges(),

@@ -111,7 +111,7 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	case req[0] == callDoCopied && len(body) >= copiedWriteBytes:
 		return g.answerDo(ctx, body[copiedWriteBytes:], reply, decodeCopiedWrite(from, body))
 	case req[0] == callKeep && len(body) >= copies.TokenBytes:
-		return g.answerKeep(copies.Token(body), body[copies.TokenBytes:], reply)
+		return g.forwarder.answerKeep(copies.Token(body), body[copies.TokenBytes:], reply)
 	case req[0] == callStay:
 		g.view.Load().chosen.Store(true)
 		return reply, nil

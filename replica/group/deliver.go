@@ -17,7 +17,7 @@ func (g *Group) Deliver(from uint64, ms []transport.Message, at time.Duration) {
 	events := make([]event, 0, len(ms))
 	for _, m := range ms {
 		if m.Raft.GetFrom() == from && m.Raft.GetTo() == g.self {
-			g.resolveReferences(m.Raft)
+			g.forwarder.resolveReferences(m.Raft)
 			events = append(events, event{msg: m.Raft, at: at, round: m.Round, freeSpace: FreeSpace(m.Free), slow: m.Slow})
 		}
 	}
@@ -66,7 +66,7 @@ func (g *Group) PeerLost(node uint64, gone bool) {
 	// it.
 	g.post(event{call: func() {
 		g.raft.ReportSnapshot(node, raft.SnapshotFailure)
-		g.forgetCopies(node)
+		g.member(node).leadership.forgetCopies()
 		if g.Leads() {
 			g.findExcluded(g.opt.Clock())
 			for _, id := range g.witnessTracker.witnesses {

@@ -1,15 +1,18 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"trinas/replica/group/internal/admit"
+	"trinas/replica/group/internal/traffic"
 	"trinas/replica/internal/copies"
 	"trinas/replica/volume"
 )
@@ -18,59 +21,52 @@ import (
 // forwards it. It keeps a copy, and may first push another to a third member.
 
 const (
-	// pushBytes bounds the pushes in flight. They take 3 s at 11 Mbit/s, and a slower link counts as faulty.
-	pushBytes   = 4 << 20
-	pushTimeout = 3 * time.Second
-	// pushRetry is the pause after a push has failed.
-	pushRetry = 10 * time.Second
+	// pushBytes bounds the pushes in flight.
+	pushBytes = 4 << 20
+	// A push is given up after pushRoundTrips times its usual duration, within these bounds.
+	pushRoundTrips            = 4
+	shortestPush, longestPush = 50 * time.Millisecond, 3 * time.Second
+	// firstPush is assumed until a push has been measured. A port of 400 Mbit/s sends pushBytes in about that time.
+	firstPush = 80 * time.Millisecond
+	// After a failure, pushes pause for pushPause times that timeout, but for at most longestPushPause.
+	pushPause        = 40
+	longestPushPause = 10 * time.Second
 )
 
-// forwardingAdvice is what a leader's heartbeat tells a member about the writes that it forwards. The zero
-// value, as from a release up to 0.5.0, asks for no copies.
-type forwardingAdvice struct {
-	leastBytes uint64 // a write of this size or more should have a copy; 0: none should
-	third      uint64 // another member that keeps up with the log, or 0
-	push       bool   // large writes should go to third as well
-}
+// forwarder is a follower's state for the writes that it forwards.
+type forwarder struct {
+	group uint64
+	net   Network
+	host  Host
+	store *copies.Store
+	clock func() time.Duration
+	log   *slog.Logger
 
-// forwarding is a follower's state for the writes that it forwards.
-type forwarding struct {
 	plan         atomic.Pointer[forwardingPlan] // nil before the first advice
 	pushingBytes atomic.Int64
 	noPushBefore atomic.Int64 // by the group's clock
+	roundTrip    atomic.Int64 // the usual duration of a push; 0: unknown
 }
 
 // forwardingPlan is the latest advice. It is immutable.
 type forwardingPlan struct {
-	forwardingAdvice
-	term      uint64
-	thirdLost context.Context // ends when the leader no longer names third, so that no write waits for it
-	loseThird context.CancelFunc
+	traffic.Advice
+	term uint64
 }
 
-// hearAdvice notes the advice in a heartbeat. Raft loop owner only.
-func (g *Group) hearAdvice(m *raftpb.Message) {
-	old, next := g.forwarding.plan.Load(), forwardingPlan{forwardingAdvice: adviceIn(m), term: m.GetTerm()}
-	switch {
-	case old == nil:
-	case old.term == next.term && old.forwardingAdvice == next.forwardingAdvice:
-		return
-	case old.term == next.term && old.third == next.third:
-		next.thirdLost, next.loseThird = old.thirdLost, old.loseThird
-	default:
-		old.loseThird()
+// hear notes the advice in a heartbeat.
+func (f *forwarder) hear(advice traffic.Advice, term uint64) {
+	if old := f.plan.Load(); old == nil || old.Advice != advice || old.term != term {
+		f.plan.Store(&forwardingPlan{advice, term})
 	}
-	if next.thirdLost == nil {
-		next.thirdLost, next.loseThird = context.WithCancel(context.Background())
-	}
-	g.forwarding.plan.Store(new(next))
 }
 
 // Forward is the function Forward for a node that has a member, whose view v has the leader. If it can, it
 // spares the leader from sending the data of a write back.
 func (g *Group) Forward(ctx context.Context, v *View, enc []byte, op *volume.Op, res *volume.Result) (hint uint64, err error) {
-	plan, store := g.forwarding.plan.Load(), g.opt.Copies
-	if op.Kind != volume.Write || plan == nil || plan.term != v.Term || plan.leastBytes == 0 || uint64(len(op.Data)) < plan.leastBytes {
+	f := &g.forwarder
+	plan, store := f.plan.Load(), f.store
+	if op.Kind != volume.Write || plan == nil || plan.term != v.Term || plan.LeastBytes == 0 || uint64(len(op.Data)) < plan.LeastBytes {
 		return Forward(ctx, g.net, v.Leader, volume.ID(g.ID), enc, op, res)
 	}
 	token := store.NewToken()
@@ -78,8 +74,8 @@ func (g *Group) Forward(ctx context.Context, v *View, enc []byte, op *volume.Op,
 		return Forward(ctx, g.net, v.Leader, volume.ID(g.ID), enc, op, res)
 	}
 	var third uint64
-	if g.shouldPush(plan, op) && g.pushCopy(ctx, plan, token, enc) {
-		third = plan.third
+	if f.shouldPush(plan, op) && f.push(ctx, plan.Third, token, enc) {
+		third = plan.Third
 	}
 	if ctx.Err() != nil {
 		store.Drop(token)
@@ -96,48 +92,63 @@ func (g *Group) Forward(ctx context.Context, v *View, enc []byte, op *volume.Op,
 }
 
 // shouldPush leaves out writes of partial blocks, because the leader may have to complete those.
-func (g *Group) shouldPush(plan *forwardingPlan, op *volume.Op) bool {
-	return plan.push && len(op.Data) >= admit.LargeBytes && (op.Offset|uint64(len(op.Data)))%blockBytes == 0 &&
-		!isLinkFaulty(g.host, plan.third) && !g.host.OnFallback(plan.third) && int64(g.opt.Clock()) >= g.forwarding.noPushBefore.Load()
+func (f *forwarder) shouldPush(plan *forwardingPlan, op *volume.Op) bool {
+	return plan.Push && len(op.Data) >= admit.LargeBytes && (op.Offset|uint64(len(op.Data)))%blockBytes == 0 &&
+		!isLinkFaulty(f.host, plan.Third) && !f.host.OnFallback(plan.Third) && int64(f.clock()) >= f.noPushBefore.Load()
 }
 
-// pushCopy sends a write to the third member, and reports whether that has kept it. The leader hears of the
+// push sends a write to the third member, and reports whether that has kept it. The leader hears of the
 // write only afterwards, so its reference cannot arrive before the data.
-func (g *Group) pushCopy(ctx context.Context, plan *forwardingPlan, token copies.Token, enc []byte) bool {
-	f, size := &g.forwarding, int64(len(enc))
+func (f *forwarder) push(ctx context.Context, third uint64, token copies.Token, enc []byte) bool {
+	size := int64(len(enc))
 	defer f.pushingBytes.Add(-size)
 	if f.pushingBytes.Add(size) > pushBytes+size {
 		return false
 	}
-	pushing, cancel := context.WithTimeout(ctx, pushTimeout)
+	began, timeout := f.clock(), min(max(pushRoundTrips*f.usualPush(), shortestPush), longestPush)
+	pushing, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer context.AfterFunc(plan.thirdLost, cancel)()
-	_, err := g.net.Call(pushing, plan.third, append(g.newCall(callKeep), token[:]...), enc)
-	if err != nil && ctx.Err() == nil && plan.thirdLost.Err() == nil {
-		g.Log.Debug("a push has failed, so the primary sends the writes", "peer", g.host.NameOf(plan.third), "err", err)
-		f.noPushBefore.Store(int64(g.opt.Clock() + pushRetry))
+	_, err := f.net.Call(pushing, third, append(binary.LittleEndian.AppendUint64([]byte{callKeep}, f.group), token[:]...), enc)
+	f.notePush(f.clock() - began)
+	if err != nil && ctx.Err() == nil {
+		f.log.Debug("a push has failed, so the primary sends the writes", "peer", f.host.NameOf(third), "err", err)
+		f.noPushBefore.Store(int64(f.clock() + min(pushPause*timeout, longestPushPause)))
 	}
 	return err == nil
 }
 
-func (g *Group) answerKeep(token copies.Token, enc, reply []byte) ([]byte, error) {
-	if !g.opt.Copies.Keep(token, enc) {
+func (f *forwarder) usualPush() time.Duration {
+	return cmp.Or(time.Duration(f.roundTrip.Load()), firstPush)
+}
+
+// notePush lets the estimate rise fast, also after a timeout, because a queue at this node's port delays all its
+// pushes. A concurrent update may be lost.
+func (f *forwarder) notePush(took time.Duration) {
+	usual, weight := f.usualPush(), time.Duration(8)
+	if took > usual {
+		weight = 2
+	}
+	f.roundTrip.Store(int64(usual + (took-usual)/weight))
+}
+
+func (f *forwarder) answerKeep(token copies.Token, enc, reply []byte) ([]byte, error) {
+	if !f.store.Keep(token, enc) {
 		return nil, errors.New("no memory is left for copies of writes")
 	}
-	g.opt.Copies.Expire(token)
+	f.store.Expire(token)
 	return reply, nil
 }
 
 // resolveReferences gives the entries of a received append their data. If a copy is missing, the message
 // becomes an empty append that follows those entries. The leader could have sent that, and Raft rejects
 // it. The leader then sends them again, whole.
-func (g *Group) resolveReferences(m *raftpb.Message) {
+func (f *forwarder) resolveReferences(m *raftpb.Message) {
 	missed := false
 	for _, e := range m.GetEntries() {
 		if e.GetType() != entryReference {
 			continue
 		}
-		e.Type, e.Data = raftpb.EntryNormal.Enum(), g.opt.Copies.Resolve(e.Data)
+		e.Type, e.Data = raftpb.EntryNormal.Enum(), f.store.Resolve(e.Data)
 		missed = missed || e.Data == nil
 	}
 	if missed {

@@ -131,7 +131,7 @@ type Group struct {
 	bursts     bursts
 	uncounted  uncounted
 	senders    senders
-	traffic    traffic
+	pacer      pacer
 	marks      commitHistory
 	appended   appendHistory
 	reads      readQueue
@@ -158,7 +158,7 @@ type Group struct {
 	activations       activations
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads
-	forwarding        forwarding
+	forwarder         forwarder
 	readBuffers       sync.Pool // of *[]byte, for queryOwnDisk
 
 	view           atomic.Pointer[View]
@@ -408,6 +408,9 @@ func (g *Group) createRules(c Config) {
 	g.space = spaceRules{self: g.self, reserveBytes: opt.ReserveBytes, inFlightBytes: opt.inFlightBytes(), clock: opt.Clock,
 		logIsFull: g.wal.Cramped, host: g.host, net: g.net, volume: g.Volume, lease: &g.lease, reported: map[uint64]FreeSpace{}}
 	g.entryFilter = entryFilter{space: &g.space, applied: &g.applied, freeAheadSoon: g.freeAheadSoon}
+	g.pacer.queue = g.proposed.queue
+	g.pacer.reset(0, opt)
+	g.forwarder = forwarder{group: g.ID, net: g.net, host: g.host, store: opt.Copies, clock: opt.Clock, log: g.Log}
 	g.links = linkWatch{self: g.self, host: g.host, election: opt.Election, voters: g.Voters, reported: map[uint64]reportedCost{}}
 	if g.placement.slowness = c.Slowness; c.Slowness == nil {
 		g.placement.slowness = func(uint64) lead.Reason { return 0 }

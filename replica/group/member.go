@@ -27,7 +27,7 @@ type memberLeadership struct {
 	resyncing bool // it would ignore entries, because it is finishing an interrupted resync
 
 	// From its last heartbeat response.
-	backlog     backlog.Report // backlog.go
+	backlog     backlog.Report // pace.go
 	applyLags   bool           // lag.go
 	diskStalled bool           // owndisk.go
 	release     lead.Release
@@ -35,8 +35,7 @@ type memberLeadership struct {
 	// portBytesPerSecond is the speed of its network port, or 0 if that is unknown.
 	portBytesPerSecond int64
 
-	references []pendingReference // by index
-	traffic    memberTraffic
+	references referenceQueue
 
 	// slowLog is set if it has reported a slow log. Its log is known to be fast only if logReported
 	// is set too.

@@ -58,7 +58,7 @@ func (g *Group) noteReferences(entries []*raftpb.Entry) {
 	}
 	for i, e := range entries[len(entries)-len(g.accepted):] {
 		p := g.accepted[i]
-		g.noteLargeEntry(e.GetIndex(), len(p.data), p.holders[0])
+		g.pacer.NoteEntry(e.GetIndex(), len(p.data), p.holders[0])
 		for _, holder := range p.holders {
 			// Until a member has answered, its appends carry the checksum of the preceding entry, which a miss
 			// would invalidate.
@@ -69,10 +69,12 @@ func (g *Group) noteReferences(entries []*raftpb.Entry) {
 	}
 }
 
-// useReferences replaces the entries of an append of which its recipient has copies. Each reference is
+// referenceQueue holds a member's pending references, by index.
+type referenceQueue []pendingReference
+
+// use replaces the entries of an append of which its recipient has copies. Each reference is
 // used once, so Raft's repetitions are whole. Raft loop owner only.
-func (g *Group) useReferences(m *raftpb.Message) {
-	pending := &g.member(m.GetTo()).leadership.references
+func (pending *referenceQueue) use(m *raftpb.Message) {
 	if len(*pending) == 0 {
 		return
 	}
@@ -86,16 +88,15 @@ func (g *Group) useReferences(m *raftpb.Message) {
 	m.Entries = entries
 }
 
-// dropOldReferences bounds the references of a member that receives no entries. Raft loop owner only.
-func (g *Group) dropOldReferences(l *memberLeadership) {
-	for len(l.references) > 0 && time.Duration(g.ticks.Load()-l.references[0].tick)*g.opt.Heartbeat > referenceTime {
-		l.references = l.references[1:]
+// dropOld bounds the references of a member that receives no entries. Raft loop owner only.
+func (pending *referenceQueue) dropOld(tick uint64, every time.Duration) {
+	for len(*pending) > 0 && time.Duration(tick-(*pending)[0].tick)*every > referenceTime {
+		*pending = (*pending)[1:]
 	}
 }
 
 // forgetCopies is called when a member is lost. It may return without its copies, and as a release that knows no
 // references. Raft loop owner only.
-func (g *Group) forgetCopies(node uint64) {
-	l := &g.member(node).leadership
+func (l *memberLeadership) forgetCopies() {
 	l.keepsCopies, l.references = false, nil
 }

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"trinas/replica/group/internal/traffic"
 	"trinas/replica/internal/backlog"
 	"trinas/replica/internal/lead"
 )
@@ -25,7 +26,7 @@ import (
 //	                                 Index       the position's Index
 //	                                 Vote        the leader, if it is open
 //	heartbeat response  data member  RejectHint  1 + its link cost             links.go
-//	                                 LogTerm     its disk's backlog, in ns     backlog.go
+//	                                 LogTerm     its disk's backlog, in ns     pace.go
 //	                                 Index       its time for a seek, in ns
 //	                                 Vote        1: it lags in applying        lag.go
 //	                                             2: its disk is stalled        owndisk.go
@@ -65,17 +66,17 @@ func putCommitsStalled(m *raftpb.Message) { m.RejectHint = proto.Uint64(1) }
 func commitsStalledIn(m *raftpb.Message) bool { return m.GetRejectHint() != 0 }
 
 // putAdvice adds nothing for the zero advice, which is also that of a witness.
-func putAdvice(m *raftpb.Message, a forwardingAdvice) {
-	if a.leastBytes != 0 {
-		m.Index, m.LogTerm = proto.Uint64(a.leastBytes), proto.Uint64(a.third)
+func putAdvice(m *raftpb.Message, a traffic.Advice) {
+	if a.LeastBytes != 0 {
+		m.Index, m.LogTerm = proto.Uint64(a.LeastBytes), proto.Uint64(a.Third)
 	}
-	if a.push {
+	if a.Push {
 		m.Vote = proto.Uint64(1)
 	}
 }
 
-func adviceIn(m *raftpb.Message) forwardingAdvice {
-	return forwardingAdvice{leastBytes: m.GetIndex(), third: m.GetLogTerm(), push: m.GetVote() == 1}
+func adviceIn(m *raftpb.Message) traffic.Advice {
+	return traffic.Advice{LeastBytes: m.GetIndex(), Third: m.GetLogTerm(), Push: m.GetVote() == 1}
 }
 
 func putPortSpeed(m *raftpb.Message, bytesPerSecond int64) {

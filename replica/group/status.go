@@ -23,6 +23,8 @@ type Status struct {
 	Moving   bool                // the configuration is joint, or has a learner
 	Members  map[uint64]Progress // as leader: all voters and learners
 	Handover lead.Handover       // as leader: why it leads
+	// As leader: the members for whose volume's disk, and for whose log or link, writes are being slowed down, or 0.
+	SlowDisk, SlowLog uint64
 
 	voters quorum.Voters
 }
@@ -95,6 +97,7 @@ func (g *Group) status() Status {
 	if s.Handover = view.handover; view.chosen.Load() {
 		s.Handover = lead.Handover{Reason: lead.Chosen}
 	}
+	s.SlowDisk, s.SlowLog = g.pacer.slowDisk.Node(), g.pacer.slowLog.Node()
 	s.Keepers = slices.DeleteFunc(slices.Clone(s.Voters), g.host.IsWitness)
 	return s
 }

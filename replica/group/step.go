@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"trinas/replica/internal/backlog"
 	"trinas/replica/transport"
 	"trinas/replica/wal"
 )
@@ -60,7 +59,7 @@ func (g *Group) step(e *event) {
 		if m.GetTerm() >= g.term {
 			g.lease.promise(from, m.GetTerm(), e.round, g.when(e))
 			g.resync.awaited.Store(commitsStalledIn(m))
-			g.hearAdvice(m)
+			g.forwarder.hear(adviceIn(m), m.GetTerm())
 		}
 	case raftpb.MsgHeartbeatResp:
 		if v := g.view.Load(); v.Leader == g.self && m.GetTerm() == v.Term {
@@ -149,7 +148,9 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		g.lease.renew(g.view.Load(), now)
 		g.space.dropSilent(now - g.election)
 		g.paceWrites(now)
-		g.directTraffic(now)
+		for _, m := range g.members {
+			m.leadership.references.dropOld(g.ticks.Load(), g.opt.Heartbeat)
+		}
 		g.appended.note(g.logNow(now))
 		g.resendSnapshots(now)
 		g.findExcluded(now)
@@ -328,7 +329,7 @@ func (g *Group) send(m *raftpb.Message) {
 			return
 		}
 		delete(g.commits, to)
-		g.useReferences(m)
+		g.member(to).leadership.references.use(m)
 	case raftpb.MsgHeartbeat:
 		if out.Round = int64(g.moment); out.Round == 0 {
 			out.Round = int64(g.opt.Clock())
@@ -336,7 +337,7 @@ func (g *Group) send(m *raftpb.Message) {
 		if g.commitWait.beganBy(time.Duration(out.Round)-g.election, g.earlyApply.committed) {
 			putCommitsStalled(m)
 		}
-		putAdvice(m, g.member(to).leadership.traffic.advice)
+		putAdvice(m, g.pacer.Advice(to))
 	case raftpb.MsgHeartbeatResp:
 		out.Round = g.lease.echo(to, m.GetTerm())
 		out.Free, out.Slow = uint64(g.space.measured()), g.host.SlowLog()
@@ -404,7 +405,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 			m.leadership = memberLeadership{}
 		}
 		g.uncounted, g.commitWait, v.handover = uncounted{}, commitWait{}, g.placement.begin(v.Term)
-		g.traffic.begin(g.earlyApply.committed)
+		g.pacer.reset(g.earlyApply.committed, &g.opt)
 		g.marks.begin(g.earlyApply.committed)
 		g.appended.begin(g.logNow(g.opt.Clock()))
 		g.space.lead()
@@ -423,8 +424,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.earlyApply.stop()
 		g.failAccepted()
 		g.proposed.abandon()
-		g.proposed.queue.SetBacklog(backlog.Report{})
-		g.proposed.queue.LimitLargeWrites(0)
+		g.pacer.reset(g.earlyApply.committed, &g.opt)
 		g.reads.abandon()
 	}
 	old.end()

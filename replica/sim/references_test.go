@@ -2,11 +2,13 @@ package sim
 
 import (
 	"bytes"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"trinas/replica"
 	"trinas/replica/transport"
 	"trinas/replica/volume"
 )
@@ -136,7 +138,38 @@ func TestReferences_ThirdFreezes(t *testing.T) {
 		r.Net.Hang(3)
 		defer r.Net.WakeUp(3)
 		for range 20 {
-			write(time.Second)
+			write(150 * time.Millisecond)
+		}
+	})
+}
+
+// Goal: a third replica that is late but keeps up does not slow a guest down. One that cannot keep up does, and health
+// names it meanwhile.
+func TestReferences_LateThirdReplica(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const port = gigabit / 20
+		r := newOrdinaryRun(t, false)
+		r.Net.setPortSpeed(port)
+		named := func() bool {
+			return slices.ContainsFunc(r.Node(1).Known().Health.Problems, func(p replica.Problem) bool {
+				return p.Check == "replica-slow" && p.Object.Nodes == "node3"
+			})
+		}
+		stop := r.startWriters(64<<10, 8, 2)
+		r.slowDisk(3, 120*time.Millisecond)
+		time.Sleep(3 * time.Second)
+		if share := r.speed(5*time.Second) / port; share < 0.9 || named() {
+			t.Errorf("beside a late replica, the guest gets %.2f of a port; health names it: %t", share, named())
+		}
+		r.slowDisk(3, 0)
+		r.Net.SetPort(3, Port{BytesPerSecond: port / 2})
+		if share := r.speed(10*time.Second) / port; share < 0.4 || share > 0.6 || !named() {
+			t.Errorf("beside a slow replica, the guest gets %.2f of a port; health names it: %t", share, named())
+		}
+		stop()
+		if time.Sleep(6 * time.Second); named() {
+			t.Error("health still names it")
 		}
 	})
 }

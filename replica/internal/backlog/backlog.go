@@ -71,6 +71,17 @@ func Slowest(reports []Report, majority int) (slowest Report) {
 	return slowest
 }
 
+// Bottleneck returns the index of the report that sets the pace, if that disk has at most half the speed of the
+// majority's. Otherwise it returns -1. The arguments are those of Slowest.
+func Bottleneck(reports []Report, majority int) int {
+	sorted := slices.Clone(reports)
+	perSeek := Slowest(sorted, majority).PerSeek
+	if len(sorted) <= majority || perSeek == 0 || perSeek < 2*sorted[majority-1].PerSeek {
+		return -1
+	}
+	return slices.IndexFunc(reports, func(r Report) bool { return r.PerSeek == perSeek })
+}
+
 // A sample ends when its work has taken sampleTime, or was expected to take expectedTime. The latter
 // corrects a pessimistic estimate quickly. It exceeds the usual backlog, which seems to take no time
 // when the kernel or a sync has written it already.

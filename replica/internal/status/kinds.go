@@ -78,6 +78,8 @@ var (
 		Meaning: "A replica is out of service, because of its disk or its files."})
 	ReplicaBehind = declare(Kind{Name: "replica-behind", Severity: Warning,
 		Meaning: "A replica on a running node is not up to date."})
+	ReplicaSlow = declare(Kind{Name: "replica-slow", Severity: Warning,
+		Meaning: "The guests' writes to a volume are being slowed down, so that one slower replica keeps up."})
 	ReplicaDamaged = declare(Kind{Name: "replica-damaged", Severity: Warning,
 		Meaning: "A verification has found damaged data in a replica."})
 	DataLost = declare(Kind{Name: "data-lost", Severity: Warning,

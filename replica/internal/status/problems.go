@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/group"
 	"trinas/replica/internal/link"
 	"trinas/replica/internal/quorum"
 	"trinas/replica/text"
@@ -96,6 +97,21 @@ func (l *Problems) AddLinks(a, b string, links []link.Status) {
 		} else if slices.ContainsFunc(links, func(spare link.Status) bool { return !spare.InUse && spare.Verified != 0 && spare.State.Faulty() }) {
 			l.Add(FallbackFaulty, OnNodes(a, b), nextNetwork, "a fallback link between %s is faulty", pair)
 		}
+	}
+}
+
+// AddSlowReplicas adds the replicas that set the pace of a volume, according to its primary's status.
+func (l *Problems) AddSlowReplicas(volumeName string, st *group.Status, nameOf func(node uint64) string) {
+	const slows = "the replica on %s slows the writes to volume %s down: %s"
+	if st.SlowDisk != 0 {
+		node := nameOf(st.SlowDisk)
+		l.Add(ReplicaSlow, Object{Nodes: node, Volume: volumeName}, "check the disk of the volume's pool on that node (trinas load, smartctl)",
+			slows, node, volumeName, "its disk has at most half the speed of the others")
+	}
+	if st.SlowLog != 0 && st.SlowLog != st.SlowDisk {
+		node := nameOf(st.SlowLog)
+		l.Add(ReplicaSlow, Object{Nodes: node, Volume: volumeName}, "compare the nodes' disks (trinas load) and links (trinas check --network)",
+			slows, node, volumeName, "its disks or its network link cannot keep up with the large writes")
 	}
 }
 

@@ -247,9 +247,9 @@ func (q *Queue) reasonFor(l *line, r Request, now time.Time) Reason {
 		return Snapshot
 	case r.Image != 0 && r.Image == q.throttle.image && r.MergeBytes > 0 && q.throttle.credit <= 0:
 		return Merge
-	case r.Writes > 0 && q.pace.next.After(now):
+	case r.Writes > 0 && q.pace.holdsBack(now):
 		return Disk
-	case l.class == largeClass && q.large.next.After(now):
+	case l.class == largeClass && q.large.holdsBack(now):
 		return Replica
 	case l.class == smallClass && q.hasUsedShare(l, now):
 		return Share

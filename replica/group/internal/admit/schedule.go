@@ -8,8 +8,28 @@ const scheduleSlack = 2 * time.Millisecond
 
 // schedule spaces out the operations of a queue. It is guarded by Queue.mu.
 type schedule struct {
-	next  time.Time // when the next operation may start; zero: at once
-	timer *time.Timer
+	next   time.Time // when the next operation may start; zero: at once
+	timer  *time.Timer
+	waited bool // see TakeWaited
+}
+
+// holdsBack reports whether an operation has to wait, and notes that.
+func (s *schedule) holdsBack(now time.Time) bool {
+	waits := s.next.After(now)
+	s.waited = s.waited || waits
+	return waits
+}
+
+// TakeWaited reports whether an operation has waited for a reason since the previous call. That is Disk or Replica.
+func (q *Queue) TakeWaited(reason Reason) (waited bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := &q.pace.schedule
+	if reason == Replica {
+		s = &q.large.schedule
+	}
+	waited, s.waited = s.waited, s.waited && s.next.After(time.Now())
+	return waited
 }
 
 // delay postpones the next operation, after one has started.

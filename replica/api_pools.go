@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 
-	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
 	"trinas/replica/internal/placement"
 	"trinas/replica/internal/pool"
@@ -46,14 +45,7 @@ const VacatedPoolSuffix = pool.VacatedSuffix
 // service. Until they have, the old directory is a pool whose name ends with VacatedPoolSuffix. The caller checks
 // that path has a file system of its own.
 func (n *Node) MovePool(ctx context.Context, name, path string) error {
-	st := n.Status(ctx)
-	err := n.supervisor.MovePool(ctx, name, path, func(fsys disk.FS) error {
-		ps, err := n.newDiskStatus(name, fsys)
-		if err != nil {
-			return err
-		}
-		return placement.CheckDiskForMove(&st, ps)
-	})
+	err := n.supervisor.MovePool(ctx, name, path, n.newDiskCheck(ctx, name, nil, placement.CheckDiskForMove))
 	if err == nil {
 		n.space.Of(n.pools.Named(name)).Measure()
 	}
@@ -87,7 +79,7 @@ func (n *Node) HangingPool() string {
 // disk is not used again. It is refused if that disk may have the only current copy of a volume, or if the
 // new one is too small.
 func (n *Node) RebuildPool(ctx context.Context, name, path string) (volumes []string, err error) {
-	return n.supervisor.RebuildPool(ctx, name, path, n.newDiskCheck(ctx, name))
+	return n.supervisor.RebuildPool(ctx, name, path, n.newDiskCheck(ctx, name, nil, placement.CheckNewDisk))
 }
 
 // CreateVolumeIn is CreateVolume on nodes that have the named pool. Changing the volume's setting "pool"

@@ -50,11 +50,6 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 	if err != nil {
 		return fmt.Errorf("%w; start the other nodes, or see trinas node survive if they are lost", err)
 	}
-	if !lostLog { // otherwise the old replicas give way to the new ones
-		if err := n.newDiskCheck(ctx, DefaultPool)(fsys); err != nil {
-			return err
-		}
-	}
 	volumes := n.assignedVolumes()
 	if err := n.checkOtherCopies(ctx, &s, volumes, accepted); err != nil {
 		if lostLog && !errors.Is(err, ErrNoVolume) {
@@ -69,6 +64,8 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 		if !LacksLog(fsys) {
 			return errors.New("the log is back, and nothing was deleted: the node uses it automatically (see trinas health)")
 		}
+	} else if err := n.newDiskCheck(ctx, DefaultPool, accepted, placement.CheckNewDisk)(fsys); err != nil {
+		return err // after a lost log, the old replicas give way to the new ones instead
 	}
 	id := *n.keys.Identity()
 	id.Peers, id.LogID = s.Nodes, env.RandomID()

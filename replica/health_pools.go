@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -48,30 +49,18 @@ func (n *Node) peerRequestTime(ctx context.Context, poolName string) (longest ti
 	return longest, ok
 }
 
-// newDiskCheck returns a function that refuses a new disk that is too small for the replicas of a pool. Only
-// that function touches the disk.
-func (n *Node) newDiskCheck(ctx context.Context, poolName string) func(disk.FS) error {
-	var inPool []volume.ID
-	for _, v := range n.assignedVolumes() {
-		if pool.Of(&v) == poolName {
-			inPool = append(inPool, v.ID)
-		}
-	}
-	st := n.status(n.placement.GatherAfterFailover(ctx, inPool...))
+// newDiskCheck returns a function that applies check to a new disk for a pool. Only that function touches the disk.
+// The sizes of the volumes in lost need not be known.
+func (n *Node) newDiskCheck(ctx context.Context, poolName string, lost []string, check func(*Status, PoolStatus) error) func(disk.FS) error {
+	st, unknown := n.placement.StatusWithSizes(ctx, poolName, lost)
 	return func(fsys disk.FS) error {
-		ps, err := n.newDiskStatus(poolName, fsys)
-		if err != nil {
+		space, err := fsys.Space()
+		if err = cmp.Or(err, unknown); err != nil {
 			return err
 		}
-		return placement.CheckNewDisk(&st, ps)
+		return check(st, PoolStatus{Name: poolName, Path: fsys.Path("."), TotalBytes: space.TotalBytes,
+			FreeBytes: space.FreeBytes - min(space.FreeBytes, n.opt.ReserveBytes)})
 	}
-}
-
-// newDiskStatus describes a disk as if it were a pool's.
-func (n *Node) newDiskStatus(poolName string, fsys disk.FS) (PoolStatus, error) {
-	space, err := fsys.Space()
-	return PoolStatus{Name: poolName, Path: fsys.Path("."), TotalBytes: space.TotalBytes,
-		FreeBytes: space.FreeBytes - min(space.FreeBytes, n.opt.ReserveBytes)}, err
 }
 
 // checkPoolMove returns an error unless it is this replica's turn to move, and the pool has space for it.

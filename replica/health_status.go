@@ -103,11 +103,9 @@ func (n *Node) nodeStatus(s *cluster.State, m *cluster.Member, clockAhead time.D
 
 // localVolumeStatus describes a volume whose primary has not reported, using the local replica's knowledge.
 func (n *Node) localVolumeStatus(v *cluster.Volume) VolumeStatus {
-	out := VolumeStatus{ID: v.ID, Name: v.Name, QuotaBytes: v.QuotaBytes}
+	out := VolumeStatus{ID: v.ID, Name: v.Name, QuotaBytes: v.QuotaBytes, SizeUnknown: true}
 	leader := uint64(0)
 	if g := n.replicas.OfVolume(v.ID); g != nil {
-		stat := g.Volume.Stat()
-		out.Files, out.UsedBytes = uint64(stat.Files), stat.UsedBytes
 		if view := g.View(); view.Leader != n.id && n.net.Connected(view.Leader) {
 			leader = view.Leader
 			out.Primary, out.Term = n.cluster.NodeName(leader), view.Term

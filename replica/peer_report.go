@@ -39,7 +39,7 @@ func (n *Node) answerStatus(from uint64, reply []byte) ([]byte, error) {
 func (n *Node) ownReport() status.Report {
 	s := n.cluster.State()
 	out := status.Report{Overlooked: n.oneWayLinks.told.Load(), Members: s.Nodes, Leads: []VolumeStatus{}, Resyncs: map[volume.ID]group.ResyncStatus{},
-		Failed: map[volume.ID]string{}, Groups: map[uint64]status.GroupReport{}}
+		Failed: map[volume.ID]string{}, Groups: map[uint64]status.GroupReport{}, Sizes: map[volume.ID]status.ReplicaSize{}}
 	peers.AnnounceFeatures(&out)
 	out.LogAll = n.opt.LogAll
 	n.keys.Report(&out)
@@ -65,8 +65,14 @@ func (n *Node) ownReport() status.Report {
 	out.Machine = *n.hostReport.Load()
 	out.Machine.Health, out.Machine.Reason = n.ownHealth()
 	for _, g := range n.replicas.List() {
+		var stat volume.Stats
+		if g.Volume != nil {
+			stat = g.Volume.Stat()
+		}
 		if r := g.Resyncs(); r != nil {
 			out.Resyncs[volume.ID(g.ID)] = *r
+		} else if g.Volume != nil && g.Voters().Contains(n.id) && n.incarnations.LossOf(g.ID) == 0 {
+			out.Sizes[volume.ID(g.ID)] = status.ReplicaSize{Applied: g.Applied(), Files: uint64(stat.Files), UsedBytes: stat.UsedBytes}
 		}
 		if g.Leader() != n.id {
 			continue
@@ -79,7 +85,6 @@ func (n *Node) ownReport() status.Report {
 			continue
 		}
 		(*status.Problems)(&out.Problems).AddSlowReplicas(g.Name, &st, n.cluster.NodeName)
-		stat := g.Volume.Stat()
 		vs := VolumeStatus{ID: volume.ID(g.ID), Name: g.Volume.Info().Name, Primary: n.identity.Name,
 			Term: st.Term, Files: uint64(stat.Files), UsedBytes: stat.UsedBytes, FreeBytes: g.FreeBytesLeft(), Merges: g.Merges(),
 			BadBlocks: status.BadBlocksOf(g.Volume)}

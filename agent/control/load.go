@@ -37,6 +37,8 @@ type VolumeLoad struct {
 	Primary   string `json:"primary"` // "" while there is none that this node knows of
 	UsedBytes uint64 `json:"used_bytes"`
 	FreeBytes uint64 `json:"free_bytes"` // 0 while there is no primary
+	// SizeUnknown means that no replica has reported UsedBytes.
+	SizeUnknown bool `json:"size_unknown,omitempty"`
 }
 
 // Load returns the load of all nodes, with the given length of history.

@@ -40,6 +40,8 @@ type VolumeSpace struct {
 	Other  []ContentSpace `json:"other"`
 	Guests []GuestSpace   `json:"guests,omitempty"`
 
+	// SizeUnknown means that no replica has reported UsedBytes.
+	SizeUnknown bool `json:"size_unknown,omitempty"`
 	// Outdated means that the numbers come from a replica that may lack recent writes.
 	Outdated bool `json:"outdated,omitempty"`
 	// Error says why no replica could be examined. The second sum does not hold then, and

@@ -145,3 +145,26 @@ func TestCommands_FailoverWaitIsLimited(t *testing.T) {
 		refusedWithin(time.Second)
 	})
 }
+
+// Goal: a node without a working replica knows a volume's size during an election of any length. If no replica
+// answers, the size is unknown, and no disk counts as large enough.
+func TestCommands_SizeWithoutPrimary(t *testing.T) {
+	t.Parallel()
+	withPools(t, 1, 3, func(t *testing.T, c *poolCase) {
+		c.failPrimaryPool()
+		if v := c.bulkStatus(1); v.SizeUnknown || v.UsedBytes != poolImageBytes {
+			t.Errorf("during the election, the size is %d, and unknown: %t", v.UsedBytes, v.SizeUnknown)
+		}
+		for _, node := range []uint64{2, 3} {
+			c.slowDisk(node, 0)
+			c.mount(node, "hdd", nil)
+		}
+		c.eventually("the size is unknown", func() bool { return c.bulkStatus(1).SizeUnknown })
+		c.addSmallNode()
+		c.mount(1, "hdd", c.newPoolDisk(1))
+		_, err := c.Node(1).RebuildPool(t.Context(), "hdd", "")
+		for _, err := range []error{err, c.Node(1).MoveVolume(t.Context(), "bulk", "node1", "node4"), c.Node(4).RemoveNode(t.Context(), "node1")} {
+			wantRefusal(t, err, "the size of volume bulk is unknown")
+		}
+	}, withPoolReserve)
+}

@@ -125,7 +125,7 @@ func capacityLine(w io.Writer, v control.VolumeSpace, pools poolColumn) {
 		quota = text.Bytes(v.QuotaBytes)
 	}
 	growth, full := growthText(v.Growth)
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s%s\n", v.Volume, capacity, text.Bytes(v.UsedBytes), free, use, provisioned, quota, growth, full,
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s%s\n", v.Volume, capacity, usedText(v.UsedBytes, v.SizeUnknown), free, use, provisioned, quota, growth, full,
 		pools.cell(cmp.Or(v.Pool, replica.DefaultPool)))
 }
 

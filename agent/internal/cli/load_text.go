@@ -41,7 +41,7 @@ func loadText(l control.Load) string {
 		if v.Primary == "" {
 			free = "-"
 		}
-		w.Printf("%s\t%s\t%s\t%s\n", v.Volume, orNone(v.Primary), text.Bytes(v.UsedBytes), free)
+		w.Printf("%s\t%s\t%s\t%s\n", v.Volume, orNone(v.Primary), usedText(v.UsedBytes, v.SizeUnknown), free)
 	}
 	return w.String()
 }

@@ -137,9 +137,17 @@ func replicaLines(w *term.Table, volumes ...replica.VolumeStatus) {
 	}
 }
 
+// usedText returns the cell for a volume's used space.
+func usedText(bytes uint64, unknown bool) string {
+	if unknown {
+		return "?"
+	}
+	return text.Bytes(bytes)
+}
+
 // volumeLines has a line for each replica; the volume's own columns stand in the first.
 func volumeLines(w *term.Table, v replica.VolumeStatus, pools poolColumn) {
-	name, primary, used := v.Name, orNone(v.Primary), text.Bytes(v.UsedBytes)
+	name, primary, used := v.Name, orNone(v.Primary), usedText(v.UsedBytes, v.SizeUnknown)
 	if len(v.Replicas) == 0 {
 		fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\t-\t-%s\n", name, primary, used, pools.cell(v.Pool()))
 	}

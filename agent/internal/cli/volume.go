@@ -12,7 +12,6 @@ import (
 	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/cluster"
-	"trinas/replica/text"
 )
 
 func (c *cli) volumeCommand() *cobra.Command {
@@ -113,7 +112,7 @@ func volumeTable(vs []replica.VolumeStatus) string {
 	w := term.NewTable("VOLUME", "PRIMARY", "REPLICAS", "FILES", "USED", "CLIENTS", "FREE"+pools.cell("POOL"))
 	for _, v := range vs {
 		w.Printf("%s\t%s\t%s\t%d\t%s\t%s\t%s%s\n", v.Name, orNone(v.Primary), replicaSummary(v.Replicas), v.Files,
-			text.Bytes(v.UsedBytes), clientSummary(v.Clients), freeText(v), pools.cell(volumePoolText(v)))
+			usedText(v.UsedBytes, v.SizeUnknown), clientSummary(v.Clients), freeText(v), pools.cell(volumePoolText(v)))
 	}
 	return w.String()
 }

@@ -256,7 +256,7 @@ func (k *Monitor) Load(history time.Duration) control.Load {
 		out.Nodes = append(out.Nodes, n)
 	}
 	for _, v := range k.Node.Known().Volumes {
-		out.Volumes = append(out.Volumes, control.VolumeLoad{Volume: v.Name, Primary: v.Primary, UsedBytes: v.UsedBytes, FreeBytes: v.FreeBytes})
+		out.Volumes = append(out.Volumes, control.VolumeLoad{Volume: v.Name, Primary: v.Primary, UsedBytes: v.UsedBytes, SizeUnknown: v.SizeUnknown, FreeBytes: v.FreeBytes})
 	}
 	return out
 }

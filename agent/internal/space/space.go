@@ -105,7 +105,7 @@ func contentOf(ctx context.Context, node *replica.Node, v replica.VolumeStatus) 
 	case err == nil:
 		return local
 	}
-	return control.VolumeSpace{UsedBytes: v.UsedBytes, Other: []control.ContentSpace{}, Error: remoteErr.Error()}
+	return control.VolumeSpace{UsedBytes: v.UsedBytes, SizeUnknown: v.SizeUnknown, Other: []control.ContentSpace{}, Error: remoteErr.Error()}
 }
 
 func askPrimary(ctx context.Context, node *replica.Node, v replica.VolumeStatus) (control.VolumeSpace, error) {

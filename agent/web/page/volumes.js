@@ -9,7 +9,7 @@ const soonDays = 30; // a forecast below this is highlighted
 const freeKnown = (volume) => Boolean(volume.primary && (volume.free_bytes || volume.full));
 
 function capacity(volume) {
-  const used = html("strong", {}, bytes(volume.used_bytes));
+  const used = html("strong", {}, volume.size_unknown ? "?" : bytes(volume.used_bytes));
   if (!freeKnown(volume)) {
     return gauge([used, " used"], "free space unknown", meter(0), "capacity");
   }

@@ -14,8 +14,8 @@ import (
 
 // choose returns the best node to take over the replica of v on node from, or 0 if there is none.
 func (p *Planner) choose(s cluster.State, v *cluster.Volume, from uint64, reports func() map[uint64]status.Report) uint64 {
-	if pool.Of(v) != pool.Default {
-		reports() // only they show which nodes have that pool
+	if _, unknown := p.sizeOf(v.ID); unknown != nil || pool.Of(v) != pool.Default {
+		reports() // only they show the size, and which nodes have that pool
 	}
 	for _, id := range p.candidates(s, v, from) {
 		if p.cleared(id, v.ID, reports()) {
@@ -41,7 +41,6 @@ func (p *Planner) cleared(id uint64, v volume.ID, reports map[uint64]status.Repo
 // an additional replica if from is 0. They have space for it. The best node comes first and the witness
 // last. A node that is leaving the volume is a candidate too: it would keep its own replica.
 func (p *Planner) candidates(s cluster.State, v *cluster.Volume, from uint64) []uint64 {
-	bytes := max(p.usedBytes(v.ID), 1) // a full pool is no place for an empty volume either
 	ids := p.rank(s, pool.Of(v))
 	if w := s.Witness(); w != nil && s.TakesWitness(quorum.Without(v.Replicas, from)) {
 		ids = append(ids, w.ID)
@@ -49,17 +48,8 @@ func (p *Planner) candidates(s cluster.State, v *cluster.Volume, from uint64) []
 	return slices.DeleteFunc(ids, func(id uint64) bool {
 		m := s.Node(id)
 		return m.Leaving || m.Pending != 0 || slices.Contains(v.Replicas, id) || !p.canStore(id) ||
-			p.checkNewReplica(s, v, id, bytes, forRebuild) != nil
+			p.checkNewReplica(s, v, id, forRebuild) != nil
 	})
-}
-
-// usedBytes returns the space that a volume uses, according to this node's cached status.
-func (p *Planner) usedBytes(id volume.ID) uint64 {
-	known := p.Status(nil).Volumes
-	if i := slices.IndexFunc(known, func(k status.VolumeStatus) bool { return k.ID == id }); i >= 0 {
-		return known[i].UsedBytes
-	}
-	return 0
 }
 
 // freeSpaceSteps is the granularity at which free space is compared: eighths of the largest free space

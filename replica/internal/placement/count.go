@@ -47,7 +47,9 @@ func (p *Planner) SetReplicas(ctx context.Context, name string, count int) error
 		return err
 	}
 	replicas := s.DataNodes(v.Replicas)
-	switch reports := p.GatherAfterFailover(ctx, v.ID); {
+	switch reports, err := p.gather(ctx, sizes|states, v.ID); {
+	case err != nil:
+		return err
 	case len(v.Leaving) > 0:
 		return fmt.Errorf("volume %q is moving, away from %s: wait until trinas status shows it UpToDate", name, strings.Join(p.Cluster.NodeNames(v.Leaving), ", "))
 	case v.IsRebuilding():
@@ -124,7 +126,13 @@ func (p *Planner) replicateSingleCopyVolumes(ctx context.Context, s cluster.Stat
 	}
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		if !v.Grows || len(v.Replicas) > 1 || len(v.Leaving) > 0 || len(p.eligibleNodes(s, v))+len(last) < cluster.ReplicasPerVolume-1 {
+		if !v.Grows || len(v.Replicas) > 1 || len(v.Leaving) > 0 {
+			continue
+		}
+		if _, unknown := p.sizeOf(v.ID); unknown != nil {
+			reports()
+		}
+		if len(p.eligibleNodes(s, v))+len(last) < cluster.ReplicasPerVolume-1 {
 			continue
 		}
 		replicas := slices.Concat(v.Replicas, p.newcomers(s, v, reports()), last)

@@ -80,6 +80,10 @@ func (p *Planner) repairUnderReplicatedVolume(ctx context.Context, s cluster.Sta
 			return
 		}
 	}
+	if _, err := p.sizeOf(v.ID); err != nil {
+		p.logMissingReplica(v, l, "start the nodes that have its other replicas")
+		return
+	}
 	fit := p.eligibleNodes(s, v)
 	if len(fit) == 0 {
 		p.logMissingReplica(v, l, "join another node, which then gets it (trinas token): every healthy node with enough space already has a replica")

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"trinas/replica/cluster"
 	"trinas/replica/internal/peers"
@@ -22,7 +21,10 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 	if err != nil {
 		return err
 	}
-	reports := sync.OnceValue(func() map[uint64]status.Report { return p.GatherAfterFailover(ctx, v.ID) })
+	reports, err := p.gather(ctx, sizes|states, v.ID)
+	if err != nil {
+		return err
+	}
 	source, target := s.NodeNamed(from), s.NodeNamed(to)
 	switch {
 	case source == nil:
@@ -31,16 +33,16 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("node %q has no replica of volume %q (see trinas status)", from, name)
 	case v.IsRebuilding():
 		return fmt.Errorf("volume %q lacks a replica, which is being rebuilt: wait until trinas status shows it UpToDate", name)
-	case len(v.Leaving) > 0 && status.IsUpToDate(p.Status(reports()), v.ID, from):
+	case len(v.Leaving) > 0 && status.IsUpToDate(p.Status(reports), v.ID, from):
 		return fmt.Errorf("volume %q is moving already, away from %s: wait until trinas status shows it UpToDate, or move the replica that is still to come",
 			name, strings.Join(p.Cluster.NodeNames(v.Leaving), ", "))
-	case len(v.Leaving) > 0 && len(p.Peers.ConnectedWithout(peers.Redirects, reports())) > 0:
+	case len(v.Leaving) > 0 && len(p.Peers.ConnectedWithout(peers.Redirects, reports)) > 0:
 		return fmt.Errorf("volume %q is moving already, away from %s, and can go elsewhere only when all nodes support that: upgrade %s",
-			name, strings.Join(p.Cluster.NodeNames(v.Leaving), ", "), strings.Join(p.Cluster.NodeNames(p.Peers.ConnectedWithout(peers.Redirects, reports())), ", "))
+			name, strings.Join(p.Cluster.NodeNames(v.Leaving), ", "), strings.Join(p.Cluster.NodeNames(p.Peers.ConnectedWithout(peers.Redirects, reports)), ", "))
 	case to != "" && target == nil:
 		return fmt.Errorf("no node is named %q (see trinas node list)", to)
 	case to == "":
-		id := p.choose(s, v, source.ID, reports)
+		id := p.choose(s, v, source.ID, func() map[uint64]status.Report { return reports })
 		if id == 0 {
 			return fmt.Errorf("volume %q has a replica on every node that could take one and has space for it: let another node join first (trinas token)%s", name, needsPool(v))
 		}
@@ -51,16 +53,16 @@ func (p *Planner) MoveVolume(ctx context.Context, name, from, to string) error {
 		return fmt.Errorf("node %q is a witness, which needs exactly two replicas with data, and volume %q would not have these: name another node", to, name)
 	case target.ID != p.Self && !p.Net.Connected(target.ID):
 		return fmt.Errorf("node %q cannot be reached: start its agent first", to)
-	case reports()[target.ID].Diskless != "":
+	case reports[target.ID].Diskless != "":
 		return fmt.Errorf("node %q runs without its data disk: repair or replace that first (trinas health)", to)
-	case !p.cleared(target.ID, v.ID, reports()):
+	case !p.cleared(target.ID, v.ID, reports):
 		return fmt.Errorf("node %q has not yet removed its old replica of volume %q: try again in a few seconds, or see its journal", to, name)
 	}
 	if err := p.checkPool(pool.Of(v), target.ID); err != nil && !target.Witness {
 		return fmt.Errorf("move volume %q: %w", name, err)
 	}
-	keep := marginFor(new(p.Status(reports())), v.ID, from)
-	if err := p.checkNewReplica(s, v, target.ID, p.usedBytes(v.ID), keep); err != nil {
+	keep := marginFor(new(p.Status(reports)), v.ID, from)
+	if err := p.checkNewReplica(s, v, target.ID, keep); err != nil {
 		return fmt.Errorf("move volume %q: %w", name, err)
 	}
 	_, errno, err := p.Cluster.Propose(ctx, placeCommand(v, source.ID, target.ID))
@@ -100,7 +102,9 @@ func (p *Planner) RemoveNode(ctx context.Context, name string) error {
 			moving = append(moving, v.ID)
 		}
 	}
-	p.GatherAfterFailover(ctx, moving...) // to learn their sizes, and the nodes' pools
+	if _, err := p.gather(ctx, sizes, moving...); err != nil {
+		return fmt.Errorf("remove node %q: %w", name, err)
+	}
 	var stuck []string
 	orPool := ""
 	for _, id := range moving {

@@ -74,13 +74,19 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 	if err != nil || pool.Of(v) == poolName {
 		return err
 	}
-	p.GatherAfterFailover(ctx, v.ID) // to learn its size
 	p.Peers.GatherPatiently(ctx)
 	moving := slices.DeleteFunc(s.DataNodes(v.Replicas), func(id uint64) bool {
 		return p.poolOn(id, v) == poolName && (p.canStore(id) || poolName == pool.Default) // this cancels a move
 	})
-	if err = p.checkPool(poolName, moving...); err == nil {
-		err = p.checkSpaceOn(poolName, moving, p.usedBytes(v.ID), forMove)
+	if len(moving) == 0 {
+		return nil
+	}
+	if _, err := p.gather(ctx, sizes, v.ID); err != nil {
+		return err
+	}
+	bytes, err := p.sizeOf(v.ID)
+	if err = cmp.Or(err, p.checkPool(poolName, moving...)); err == nil {
+		err = p.checkSpaceOn(poolName, moving, bytes, forMove)
 	}
 	if err != nil {
 		return fmt.Errorf("volume %s cannot move to pool %s: %w", volumeName, poolName, err)

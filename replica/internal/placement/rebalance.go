@@ -271,6 +271,8 @@ func checkMovable(v *status.VolumeStatus, leaving string) error {
 	switch {
 	case v.Primary == "":
 		return fmt.Errorf("volume %s has no primary: see trinas health", v.Name)
+	case v.SizeUnknown:
+		return fmt.Errorf("the size of volume %s is unknown: see trinas health", v.Name)
 	case len(v.Leaving) > 0 && !repairs:
 		return fmt.Errorf("volume %s is moving already: trinas status shows the progress", v.Name)
 	case v.Missing > 0:

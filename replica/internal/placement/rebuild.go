@@ -15,7 +15,11 @@ import (
 // CheckRebuild returns an error if a rebuild would lose the last good copy, or is impossible.
 func (p *Planner) CheckRebuild(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
 	here := slices.Contains(v.Replicas, p.Self)
-	st := p.Status(p.GatherAfterFailover(ctx, v.ID))
+	reports, err := p.gather(ctx, states, v.ID)
+	if err != nil {
+		return err
+	}
+	st := p.Status(reports)
 	i := slices.IndexFunc(st.Volumes, func(s status.VolumeStatus) bool { return s.ID == v.ID })
 	if i < 0 {
 		return fmt.Errorf("volume %q: %w (see trinas volume list)", v.Name, catalog.ErrNoVolume)
@@ -50,7 +54,11 @@ func (p *Planner) CheckRebuild(ctx context.Context, v *cluster.Volume, failed, d
 		if err := p.checkPool(pool.Of(v), p.Self); err != nil {
 			return err
 		}
-		if err := checkSpace(ps, p.Name, vs.UsedBytes, forRebuild); err != nil {
+		bytes, err := status.SizeOf(&st, v.ID)
+		if err != nil {
+			return err
+		}
+		if err := checkSpace(ps, p.Name, bytes, forRebuild); err != nil {
 			return fmt.Errorf("%w for a new copy of volume %q: free some space, or remove the old copy first (--discard)", err, v.Name)
 		}
 	}

@@ -1,11 +1,13 @@
 package placement
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 
 	"trinas/replica/cluster"
+	"trinas/replica/internal/expiry"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/text"
@@ -19,8 +21,8 @@ type margin uint64
 
 const (
 	// forMove applies to a replica that could stay where it is. With less free space, the pool's other volumes
-	// might delete their trash and restore points (expiry.LowSpacePercent).
-	forMove margin = 15
+	// might delete their trash and restore points.
+	forMove margin = expiry.LowSpacePercent
 	// forRebuild applies to a copy that a volume lacks, or that has to leave its node. It only has to fit.
 	forRebuild margin = 0
 )
@@ -83,20 +85,35 @@ func (p *Planner) checkSpaceOn(poolName string, nodes []uint64, bytes uint64, ke
 
 // checkNewReplica returns an error unless a node has space for a replica of v. A witness needs none, and a node
 // that v is leaving still has its replica.
-func (p *Planner) checkNewReplica(s cluster.State, v *cluster.Volume, id, bytes uint64, keep margin) error {
+func (p *Planner) checkNewReplica(s cluster.State, v *cluster.Volume, id uint64, keep margin) error {
 	if s.IsWitness(id) || slices.Contains(v.Leaving, id) {
 		return nil
 	}
-	return p.checkSpaceOn(pool.Of(v), []uint64{id}, bytes+p.incomingBytes(s, pool.Of(v), id), keep)
+	st := p.Status(nil)
+	bytes, err := status.SizeOf(&st, v.ID)
+	if err != nil {
+		return err
+	}
+	incoming, err := p.incomingBytes(&st, s, pool.Of(v), id)
+	if err != nil {
+		return err
+	}
+	if keep == forRebuild {
+		bytes = max(bytes, 1) // a full pool is no place for an empty volume either
+	}
+	return p.checkSpaceOn(pool.Of(v), []uint64{id}, bytes+incoming, keep)
 }
 
 // incomingBytes returns what the moves in progress have yet to copy into a node's pool.
-func (p *Planner) incomingBytes(s cluster.State, poolName string, id uint64) (bytes uint64) {
+func (p *Planner) incomingBytes(st *status.Status, s cluster.State, poolName string, id uint64) (bytes uint64, err error) {
 	name := p.Cluster.NodeName(id)
-	for _, known := range p.Status(nil).Volumes {
+	for _, known := range st.Volumes {
 		v := s.VolumeByID(known.ID)
 		if v == nil || len(v.Leaving) == 0 || pool.Of(v) != poolName || !slices.Contains(v.Replicas, id) {
 			continue
+		}
+		if _, err := status.SizeOf(st, v.ID); err != nil {
+			return 0, err
 		}
 		i := slices.IndexFunc(known.Replicas, func(r status.ReplicaStatus) bool { return r.Node == name })
 		switch {
@@ -107,7 +124,20 @@ func (p *Planner) incomingBytes(s cluster.State, poolName string, id uint64) (by
 			bytes += known.UsedBytes
 		}
 	}
-	return bytes
+	return bytes, nil
+}
+
+// StatusWithSizes returns a status for CheckNewDisk or CheckDiskForMove. It has the sizes of the volumes that this
+// node could copy into a pool, except for the named ones.
+func (p *Planner) StatusWithSizes(ctx context.Context, poolName string, except []string) (*status.Status, error) {
+	var inPool []volume.ID
+	for _, v := range p.Cluster.State().Volumes {
+		if pool.Of(&v) == poolName && slices.Contains(v.Replicas, p.Self) && len(v.Replicas) > 1 && !slices.Contains(except, v.Name) {
+			inPool = append(inPool, v.ID)
+		}
+	}
+	reports, err := p.gather(ctx, sizes, inPool...)
+	return new(p.Status(reports)), err
 }
 
 // CheckNewDisk returns an error unless a new disk for a pool of this node can hold the replicas that belong there.

@@ -84,6 +84,9 @@ type Report struct {
 	// Failed that the sender does not count.
 	Diskless string `json:"diskless,omitempty"`
 
+	// Sizes has the size of each of the sender's complete replicas. Releases up to 0.6.0 omit it.
+	Sizes map[volume.ID]ReplicaSize `json:"sizes,omitempty"`
+
 	// Groups describes the groups that the sender leads, by ID. Releases up to 0.3.0 omit it.
 	Groups map[uint64]GroupReport `json:"groups,omitempty"`
 }
@@ -105,8 +108,15 @@ func (r *Report) ForWitness() {
 // DropUntrustedFields removes the fields that a witness is not trusted with from a report that it has sent.
 // By reporting members and their keys, a witness could otherwise get any node admitted.
 func (r *Report) DropUntrustedFields(id uint64) {
-	r.Pools, r.InPools, r.PoolMoves = nil, nil, nil
+	r.Pools, r.InPools, r.PoolMoves, r.Sizes = nil, nil, nil, nil
 	r.Leads, r.Groups, r.Waits, r.Members, r.Keys = nil, nil, nil, nil, map[uint64]string{id: r.Keys[id]}
+}
+
+// ReplicaSize is the size of a replica that has applied the log up to an index.
+type ReplicaSize struct {
+	Applied   uint64 `json:"applied"`
+	Files     uint64 `json:"files"`
+	UsedBytes uint64 `json:"used_bytes"`
 }
 
 // GroupReport is a leader's report on the configuration of its group.

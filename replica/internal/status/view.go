@@ -68,9 +68,23 @@ func Judge(st *Status, v *View) {
 	st.judge(problems, gaps, v)
 }
 
+// takeNewestSize gives a volume whose primary has not reported the size of its most advanced replica.
+func (v *View) takeNewestSize(vs *VolumeStatus) {
+	var newest ReplicaSize
+	for _, r := range v.Reports {
+		if size := r.Sizes[vs.ID]; size.Applied > newest.Applied {
+			newest = size
+		}
+	}
+	vs.Files, vs.UsedBytes, vs.SizeUnknown = newest.Files, newest.UsedBytes, newest.Applied == 0
+}
+
 // completeVolume adds what a volume's primary does not know about the replicas.
 func (v *View) completeVolume(vs *VolumeStatus) {
 	vs.voters = v.Groups[uint64(vs.ID)].Voters
+	if vs.SizeUnknown {
+		v.takeNewestSize(vs)
+	}
 	for i := range vs.Replicas {
 		r := &vs.Replicas[i]
 		m := v.State.NodeNamed(r.Node)

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -18,6 +19,8 @@ type VolumeStatus struct {
 	Term      uint64    `json:"term"`
 	Files     uint64    `json:"files"`
 	UsedBytes uint64    `json:"used_bytes"`
+	// SizeUnknown means that no replica has reported Files and UsedBytes.
+	SizeUnknown bool `json:"size_unknown,omitempty"`
 	// PrimaryReason says why that node is the primary, as one of the codes in trinas-network(7). PrimaryReasonText
 	// says so in words. Primaries up to release 0.6.0 omit both.
 	PrimaryReason     string `json:"primary_reason,omitempty"`
@@ -59,6 +62,18 @@ type VolumeStatus struct {
 	Margin Margin `json:"margin,omitzero"`
 
 	voters quorum.Voters
+}
+
+// SizeOf returns the space that a volume uses, or an error if that is unknown. It returns 0 if there is nothing to
+// copy: the volume is deleted, or its only replica is lost with a node that is being replaced.
+func SizeOf(st *Status, id volume.ID) (bytes uint64, err error) {
+	v := st.volume(id)
+	isGone := func(node string) bool { return st.node(node).Leaving && !st.node(node).Connected }
+	if isLost := len(v.Replicas) == 1 && slices.ContainsFunc(append(v.DataNodes(), v.Leaving...), isGone); v.SizeUnknown && !isLost {
+		return 0, fmt.Errorf("the size of volume %s is unknown, because no complete replica answers: "+
+			"fix what trinas health reports and try again, or delete the volume if it is lost", v.Name)
+	}
+	return v.UsedBytes, nil
 }
 
 // FreeKnown reports whether FreeBytes is known. It is not until the primary has reported.

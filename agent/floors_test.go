@@ -50,8 +50,9 @@ func partLayers() [][]string {
 		{"peers", "local", "request", "mutes"},
 		{"parttest"}, // only tests import it
 		{"lastquorum"},
-		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "placement", "survive", "statedir"},
+		{"addresses", "diskspace", "filecheck", "incarnation", "keys", "eviction", "images", "service", "survive", "statedir"},
 		{"checkpoints", "expiry", "membership"},
+		{"placement"},
 	}
 }
 
@@ -60,7 +61,7 @@ func partLayers() [][]string {
 func ownParts() map[string][]string {
 	return map[string][]string{
 		"replica/volume": {"wire", "extent", "overflow", "object"},
-		"replica/group":  {"admit", "merge"},
+		"replica/group":  {"admit", "traffic", "merge"},
 	}
 }
 

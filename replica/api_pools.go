@@ -45,7 +45,7 @@ const VacatedPoolSuffix = pool.VacatedSuffix
 // service. Until they have, the old directory is a pool whose name ends with VacatedPoolSuffix. The caller checks
 // that path has a file system of its own.
 func (n *Node) MovePool(ctx context.Context, name, path string) error {
-	err := n.supervisor.MovePool(ctx, name, path, n.newDiskCheck(ctx, name, nil, placement.CheckDiskForMove))
+	err := n.supervisor.MovePool(ctx, name, path, n.placement.NewDiskCheck(ctx, name, nil, placement.CheckDiskForMove))
 	if err == nil {
 		n.space.Of(n.pools.Named(name)).Measure()
 	}
@@ -79,7 +79,7 @@ func (n *Node) HangingPool() string {
 // disk is not used again. It is refused if that disk may have the only current copy of a volume, or if the
 // new one is too small.
 func (n *Node) RebuildPool(ctx context.Context, name, path string) (volumes []string, err error) {
-	return n.supervisor.RebuildPool(ctx, name, path, n.newDiskCheck(ctx, name, nil, placement.CheckNewDisk))
+	return n.supervisor.RebuildPool(ctx, name, path, n.placement.NewDiskCheck(ctx, name, nil, placement.CheckNewDisk))
 }
 
 // CreateVolumeIn is CreateVolume on nodes that have the named pool. Changing the volume's setting "pool"
@@ -95,7 +95,7 @@ func (n *Node) Pools() (all []PoolStatus) {
 		return nil
 	}
 	for _, p := range n.pools.List() {
-		all = append(all, n.poolStatus(p))
+		all = append(all, n.space.StatusOf(p))
 	}
 	return all
 }

@@ -37,7 +37,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 	case call.Status:
 		return n.answerStatus(from, reply)
 	case call.ProbeDisks:
-		n.probeDisks(ctx)
+		n.pools.ProbeDisks(ctx)
 		return reply, nil
 	case call.Shutdown:
 		return n.answerShutdown(reply)

@@ -50,7 +50,7 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 	if err != nil {
 		return fmt.Errorf("%w; start the other nodes, or see trinas node survive if they are lost", err)
 	}
-	volumes := n.assignedVolumes()
+	volumes := n.cluster.AssignedTo(n.id)
 	if err := n.checkOtherCopies(ctx, &s, volumes, accepted); err != nil {
 		if lostLog && !errors.Is(err, ErrNoVolume) {
 			err = fmt.Errorf("%w (a rebuild deletes this node's replicas: %s first)", err, saveWithRescue)
@@ -64,7 +64,7 @@ func (n *Node) PrepareNewDiskAcceptingLoss(ctx context.Context, fsys disk.FS, ac
 		if !LacksLog(fsys) {
 			return errors.New("the log is back, and nothing was deleted: the node uses it automatically (see trinas health)")
 		}
-	} else if err := n.newDiskCheck(ctx, DefaultPool, accepted, placement.CheckNewDisk)(fsys); err != nil {
+	} else if err := n.placement.NewDiskCheck(ctx, DefaultPool, accepted, placement.CheckNewDisk)(fsys); err != nil {
 		return err // after a lost log, the old replicas give way to the new ones instead
 	}
 	id := *n.keys.Identity()

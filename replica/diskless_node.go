@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -92,11 +91,6 @@ func (n *Node) Diskless() string {
 // SetDisklessCause changes what Diskless returns. The node must be diskless.
 func (n *Node) SetDisklessCause(cause error) { n.diskless.setCause(cause) }
 
-// isDiskless reports whether any node is known to be diskless.
-func (n *Node) isDiskless(node uint64) bool {
-	return node == n.id && n.diskless != nil || n.peers.IsDiskless(node)
-}
-
 // openDiskless starts the components of a diskless node in boot order. stop undoes it.
 func (n *Node) openDiskless() error {
 	if _, err := n.openCatalog(); err != nil {
@@ -147,13 +141,6 @@ func (n *Node) awaitCurrentState(ctx context.Context) error {
 	return nil
 }
 
-// assignedVolumes returns the volumes of which this node should have a replica.
-func (n *Node) assignedVolumes() []cluster.Volume {
-	return slices.DeleteFunc(slices.Clone(n.cluster.State().Volumes), func(v cluster.Volume) bool {
-		return !slices.Contains(v.Replicas, n.id) && !slices.Contains(v.Leaving, n.id)
-	})
-}
-
 // DiskNeed says how much the cluster needs the disk of a diskless node.
 type DiskNeed = status.DiskNeed
 
@@ -167,11 +154,11 @@ const (
 // DiskNeed asks the other nodes how much they need the disk of this diskless node.
 func (n *Node) DiskNeed(ctx context.Context) DiskNeed {
 	var volumes []string
-	for _, v := range n.assignedVolumes() {
+	for _, v := range n.cluster.AssignedTo(n.id) {
 		volumes = append(volumes, v.Name)
 	}
 	need := status.NeedOfDisk(new(n.status(n.peers.Gather(ctx))), volumes)
-	if !n.reachOf(cluster.Group).majority {
+	if !n.service.ReachOf(cluster.Group).Majority {
 		return max(need, MajorityNeedsDisk)
 	}
 	return need

@@ -101,7 +101,7 @@ func (n *Node) downgradeObstacles(to olderRelease) (found []string) {
 		return append(found, "this node runs without its data disk, so its stored formats are unknown: see trinas health")
 	}
 	for _, f := range n.failures() {
-		found = append(found, fmt.Sprintf("%s is out of service on this node, so its stored formats are unknown: see trinas health", n.groupSubject(uint64(f.ID))))
+		found = append(found, fmt.Sprintf("%s is out of service on this node, so its stored formats are unknown: see trinas health", n.cluster.GroupSubject(uint64(f.ID))))
 	}
 	if damage := n.files.Summary(); damage != "" {
 		found = append(found, damage+", and an older release may not start with that: see trinas health")
@@ -132,10 +132,10 @@ func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 	}
 	pending, behind := n.supervisor.CheckpointAll()
 	if len(pending) > 0 {
-		return Downgrade{WaitsFor: "a checkpoint of " + n.groupSubject(pending[0].ID)}
+		return Downgrade{WaitsFor: "a checkpoint of " + n.cluster.GroupSubject(pending[0].ID)}
 	}
 	for _, g := range n.replicas.List() {
-		title := n.groupSubject(g.ID)
+		title := n.cluster.GroupSubject(g.ID)
 		switch {
 		case slices.Contains(behind, g):
 			d.Obstacles = append(d.Obstacles, title+" has no primary, or this node's replica is behind: try again when trinas status shows it UpToDate")
@@ -159,7 +159,7 @@ func (n *Node) advanceDowngrade(to olderRelease) (d Downgrade) {
 
 // awaitChecksums adds what remains of a replica's change to CRC checksums to d.
 func (n *Node) awaitChecksums(g *local.Replica, d *Downgrade) {
-	title := n.groupSubject(g.ID)
+	title := n.cluster.GroupSubject(g.ID)
 	_, moves := n.supervisor.PoolMoves()[volume.ID(g.ID)]
 	switch percent, err := g.ConversionToCRC(); {
 	case err != nil:

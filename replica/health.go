@@ -86,27 +86,13 @@ func (n *Node) ownHealth() (Health, string) {
 			j.Add(Degraded, fmt.Sprintf("its pool %s accepts no new data", p.Name))
 		}
 	}
-	if r := n.reachOf(cluster.Group); r.cutOff {
-		j.Add(Unfit, fmt.Sprintf("it reaches %d of %d nodes that vote", len(r.reached), len(r.voters)))
+	if r := n.service.ReachOf(cluster.Group); r.CutOff {
+		j.Add(Unfit, fmt.Sprintf("it reaches %d of %d nodes that vote", len(r.Reached), len(r.Voters)))
 	}
 	if n.diskless != nil {
 		j.Add(Degraded, "it runs without its data disk")
 	}
-	for _, f := range n.supervisor.Failures() {
-		switch {
-		case f.ID == cluster.Group:
-			j.Add(Degraded, "its copy of the cluster's state has failed")
-		case f.Rebuilding:
-			j.Add(Degraded, fmt.Sprintf("its replica of volume %s is being rebuilt", n.cluster.VolumeName(f.ID)))
-		default:
-			j.Add(Degraded, fmt.Sprintf("its replica of volume %s has failed", n.cluster.VolumeName(f.ID)))
-		}
-	}
-	for _, g := range n.replicas.List() {
-		if r := g.Resyncs(); r != nil && g.Volume != nil {
-			j.Add(Degraded, fmt.Sprintf("its replica of volume %s is being brought up to date", g.Name))
-		}
-	}
+	n.supervisor.AddHealth(&j)
 	j.Add(machine.Health, machine.Reason)
 	return j.Health, j.Reason()
 }
@@ -116,7 +102,7 @@ func (n *Node) failures() (all []local.Failure) {
 	if n.diskless == nil {
 		return n.supervisor.Failures()
 	}
-	for _, v := range n.assignedVolumes() {
+	for _, v := range n.cluster.AssignedTo(n.id) {
 		all = append(all, local.Failure{ID: v.ID, Err: errors.New("the node runs without its data disk")})
 	}
 	return all

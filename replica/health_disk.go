@@ -2,6 +2,7 @@ package replica
 
 import (
 	"trinas/replica/internal/diskerrors"
+	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
@@ -43,3 +44,6 @@ func (n *Node) giveUpFailingDisks() {
 		}
 	}
 }
+
+// dataDirSpace returns the space of the default pool, which older releases and programs know as the node's.
+func (n *Node) dataDirSpace() *diskspace.Space { return n.space.Of(n.pools.Default()) }

@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/local"
+	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
+	"trinas/replica/volume"
 )
 
 // StopBlockers lists everything that would be blocked if the named node stopped now. The name ""
@@ -31,13 +34,10 @@ func (n *Node) StopBlockers(ctx context.Context, name string) ([]Blocker, error)
 	return status.StopBlockers(new(n.confirmedStatus(ctx)), stopping), nil
 }
 
-// spinUpTimeout is how long probeAllDisks waits. It covers the spin-up of a hard disk.
-const spinUpTimeout = 20 * time.Second
-
 // probeAllDisks has all nodes probe their disks, so that their next reports show one that has died while it was
 // idle. It leaves half of ctx's time to those reports.
 func (n *Node) probeAllDisks(ctx context.Context) {
-	timeout := spinUpTimeout
+	timeout := pool.SpinUpTimeout
 	if deadline, has := ctx.Deadline(); has {
 		timeout = min(timeout, time.Until(deadline)/2)
 	}
@@ -49,18 +49,7 @@ func (n *Node) probeAllDisks(ctx context.Context) {
 			all.Go(func() { _, _ = n.net.Call(ctx, id, []byte{call.ProbeDisks}) }) // an older release refuses it
 		}
 	}
-	n.probeDisks(ctx)
-	all.Wait()
-}
-
-// probeDisks answers call.ProbeDisks, which has no content. The data disk needs none, because it never sleeps.
-func (n *Node) probeDisks(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, spinUpTimeout)
-	defer cancel()
-	var all sync.WaitGroup
-	for _, p := range n.pools.List()[1:] {
-		all.Go(func() { p.Health.AwaitProbe(ctx) })
-	}
+	n.pools.ProbeDisks(ctx)
 	all.Wait()
 }
 
@@ -73,4 +62,13 @@ func (n *Node) confirmedStatus(ctx context.Context) Status {
 		st.Nodes[i].Connected = st.Nodes[i].Connected && (answered || st.Nodes[i].ID == n.id)
 	}
 	return st
+}
+
+// checkReplicaStop returns an error unless a volume can do without this replica for a moment. Its only replica
+// may stop too: the guests then wait.
+func (n *Node) checkReplicaStop(ctx context.Context, g *local.Replica) error {
+	if len(g.Voters().All()) == 1 {
+		return nil
+	}
+	return status.CheckSwitch(new(n.confirmedStatus(ctx)), volume.ID(g.ID), n.id)
 }

@@ -72,7 +72,7 @@ type Resync struct {
 
 // Summary returns the state of this node. It never waits for another node.
 func (n *Node) Summary() Summary {
-	out := Summary{Connected: 1, Nodes: 1, Minority: !n.reachOf(cluster.Group).majority, LogSlow: n.speed.IsSlow(),
+	out := Summary{Connected: 1, Nodes: 1, Minority: !n.service.ReachOf(cluster.Group).Majority, LogSlow: n.speed.IsSlow(),
 		Diskless: n.diskless != nil, Witness: n.IsWitness()}
 	for _, w := range n.requests.Waits() {
 		out.Waiting = append(out.Waiting, w.Volume)

@@ -5,21 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/group"
-	"trinas/replica/internal/quorum"
+	"trinas/replica/internal/env"
 	"trinas/replica/internal/status"
-	"trinas/replica/text"
 	"trinas/replica/volume"
 )
-
-// cutOffTime is how long a node may be without a majority before it reports that it is cut off. An
-// election, a peer's restart and the start of a whole cluster take less time.
-const cutOffTime = 10 * time.Second
 
 // serviceWait bounds how long Service waits for the other nodes.
 const serviceWait = 50 * time.Millisecond
@@ -41,7 +35,7 @@ func (n *Node) Service(ctx context.Context, name string) (Service, error) {
 		return Service{}, err
 	}
 	s := Service{Cluster: n.identity.Cluster, ID: v.ID, Volume: name}
-	n.checkService(&s, v)
+	n.service.Check(&s, v)
 	s.Health, s.HealthReason = n.ownHealth()
 	for _, w := range n.requests.Waits() {
 		if w.Volume == name {
@@ -94,7 +88,7 @@ func (n *Node) Unserved() (reasons []string) {
 	state := n.cluster.State()
 	for i := range state.Volumes {
 		var s Service
-		if n.checkService(&s, &state.Volumes[i]); !s.Serving {
+		if n.service.Check(&s, &state.Volumes[i]); !s.Serving {
 			reasons = append(reasons, s.Reason)
 		}
 	}
@@ -114,43 +108,6 @@ func (n *Node) Unprotected(ctx context.Context) (reasons []string) {
 	return reasons
 }
 
-// serves returns Service.Serving. It never blocks.
-func (n *Node) serves(v *cluster.Volume) bool {
-	var s Service
-	n.checkService(&s, v)
-	return s.Serving
-}
-
-// checkService fills in whether this node can serve a volume.
-func (n *Node) checkService(s *Service, v *cluster.Volume) {
-	r := n.reachOf(uint64(v.ID))
-	g := n.replicas.Get(uint64(v.ID))
-	if g != nil && g.Volume != nil {
-		if leader := g.Leader(); leader != 0 && (leader == n.id || n.net.Connected(leader)) {
-			s.Primary = n.cluster.NodeName(leader)
-		}
-	}
-	switch {
-	case n.IsWitness():
-		s.CutOff, s.Reason = true, ErrWitness.Error()
-	case r.lacksDisks:
-		s.CutOff, s.DisksMissing = r.cutOff, true
-		s.Reason = fmt.Sprintf("volume %q has no majority without the data disks of %s", v.Name, text.List(n.cluster.NodeNames(r.diskless), "and"))
-	case !r.majority:
-		s.CutOff = r.cutOff
-		s.Reason = fmt.Sprintf("this node reaches %s of the %d nodes that keep volume %q (%s), and %d are needed",
-			orNobody(n.cluster.NodeNames(r.reached)), len(r.voters), v.Name, strings.Join(n.cluster.NodeNames(r.voters), ", "), quorum.Majority(len(r.voters)))
-	// Without a local replica, the other nodes know the leader.
-	case s.Primary != "" || g == nil || g.Volume == nil:
-		s.Serving = true
-	default:
-		s.Reason = fmt.Sprintf("volume %q has no primary yet", v.Name)
-		if id := n.soleUpToDateNode(v); id != 0 && !n.net.Connected(id) {
-			s.CutOff, s.Reason = n.peers.Absence(id) >= cutOffTime, n.newestText(v.Name, id)
-		}
-	}
-}
-
 // CutOffError returns the error for a Service that is CutOff. It matches ErrCutOff, and ErrDisksMissing if that is
 // the cause.
 func CutOffError(s Service) error {
@@ -168,13 +125,6 @@ type disksMissing struct{}
 func (disksMissing) Error() string { return "disks are missing" }
 func (disksMissing) Unwrap() error { return ErrCutOff }
 
-func orNobody(names []string) string {
-	if len(names) == 0 {
-		return "none"
-	}
-	return strings.Join(names, ", ")
-}
-
 // UnlessCutOff calls do with a context that ends when this node is cut off from a volume. If do then
 // fails, the error is ErrCutOff.
 func (n *Node) UnlessCutOff(ctx context.Context, volumeName string, do func(context.Context) error) error {
@@ -182,7 +132,16 @@ func (n *Node) UnlessCutOff(ctx context.Context, volumeName string, do func(cont
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
-	watching.Go(func() { n.watchCutOff(ctx, volumeName, cancel) })
+	check := func(context.Context) {
+		state := n.cluster.State()
+		if v := state.Volume(volumeName); v != nil {
+			var s Service
+			if n.service.Check(&s, v); s.CutOff {
+				cancel(CutOffError(s))
+			}
+		}
+	}
+	watching.Go(func() { check(ctx); env.Repeat(ctx, n.opt.Heartbeat, check) })
 	err := do(ctx)
 	if cause := context.Cause(ctx); errors.Is(cause, ErrCutOff) && err != nil {
 		return cause
@@ -207,26 +166,4 @@ func (n *Node) unfitFor(volumeName string) string {
 		}
 	}
 	return ""
-}
-
-// watchCutOff calls cancel when this node is cut off from the volume. It also returns when ctx
-// ends.
-func (n *Node) watchCutOff(ctx context.Context, volumeName string, cancel context.CancelCauseFunc) {
-	tick := time.NewTicker(n.opt.Heartbeat)
-	defer tick.Stop()
-	for {
-		state := n.cluster.State()
-		if v := state.Volume(volumeName); v != nil {
-			var s Service
-			if n.checkService(&s, v); s.CutOff {
-				cancel(CutOffError(s))
-				return
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
 }

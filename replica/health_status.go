@@ -48,7 +48,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		Groups: map[uint64]status.GroupReport{}, Leaderless: n.opt.Clock() - max(n.links.Opened, time.Duration(n.clusterLed.Load()))}
 	var led bool
 	if view.Groups[cluster.Group], led = own.Groups[cluster.Group]; !led {
-		view.Groups[cluster.Group] = n.reportOnGroup(&s, cluster.Group)
+		view.Groups[cluster.Group] = n.service.Group(&s, cluster.Group)
 	}
 	for i := range s.Nodes {
 		m := &s.Nodes[i]
@@ -69,7 +69,7 @@ func (n *Node) status(fresh map[uint64]status.Report) Status {
 		}
 		vs.Clients, vs.Leaving, vs.TrashSec = rulesOf(v), n.cluster.NodeNames(v.Leaving), int64(n.TrashTime(v.ID).Seconds())
 		vs.Settings = cluster.VisibleSettings(v.Settings)
-		out.Volumes, view.Groups[uint64(v.ID)] = append(out.Volumes, vs), n.reportOnGroup(&s, uint64(v.ID))
+		out.Volumes, view.Groups[uint64(v.ID)] = append(out.Volumes, vs), n.service.Group(&s, uint64(v.ID))
 	}
 	if dataNodes := slices.DeleteFunc(s.Joined(), func(m cluster.Member) bool { return m.Witness }); len(dataNodes) == 2 && s.Witness() != nil {
 		out.Cluster.SplitWinner = name(n.links.SplitWinner(dataNodes[0].ID, dataNodes[1].ID))
@@ -113,7 +113,7 @@ func (n *Node) localVolumeStatus(v *cluster.Volume) VolumeStatus {
 	}
 	if leader == 0 {
 		out.Heard = lastquorum.Time(n.lastQuorum.AtLeast(uint64(v.ID)))
-		if id := n.soleUpToDateNode(v); id != 0 {
+		if id := n.service.SoleUpToDateNode(v); id != 0 {
 			out.Newest = n.cluster.NodeName(id)
 		}
 	}

@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"trinas/replica/group"
@@ -100,7 +99,7 @@ func (n *Node) volumeOptions(id volume.ID, p *pool.Pool) volume.Options {
 	return volume.Options{
 		Log: n.log, Node: uint16(n.id),
 		DropSynced:      func() bool { return !n.replicas.Leads(uint64(id)) },
-		HasPeers:        func() bool { return n.hasPeers(id) },
+		HasPeers:        func() bool { return n.peers.HasOtherReplica(id) },
 		ReadFailed:      n.readErrorsOf(p),
 		Opened:          n.opened,
 		TablesFull:      func() bool { return n.space.TablesAreFull() },
@@ -108,13 +107,6 @@ func (n *Node) volumeOptions(id volume.ID, p *pool.Pool) volume.Options {
 		SummedExtents:   int(n.opt.inFlightBytes() / summedShare),
 		OverflowBytes:   2 * n.opt.inFlightBytes(),
 	}
-}
-
-// hasPeers reports whether another node has a replica of a volume, with data.
-func (n *Node) hasPeers(id volume.ID) bool {
-	s := n.cluster.State()
-	v := s.VolumeByID(id)
-	return v != nil && slices.ContainsFunc(slices.Concat(v.Replicas, v.Leaving), func(node uint64) bool { return node != n.id && !n.peers.IsWitness(node) })
 }
 
 // summedShare limits the checksums in memory to half of Options.UnderWayBytes, the budget for

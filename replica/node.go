@@ -36,6 +36,7 @@ import (
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
+	"trinas/replica/internal/service"
 	"trinas/replica/internal/slowlog"
 	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/survive"
@@ -77,6 +78,7 @@ type Node struct {
 	replicas     *local.Table
 	space        *diskspace.Monitor
 	supervisor   *local.Supervisor
+	service      *service.Checker
 	placement    *placement.Planner
 	verifier     *verify.Verifier
 	files        *filecheck.Checker

@@ -2,8 +2,10 @@ package replica
 
 import (
 	"context"
+	"time"
 
 	"trinas/replica/cluster"
+	"trinas/replica/group"
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
@@ -23,6 +25,7 @@ import (
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/readback"
 	"trinas/replica/internal/request"
+	"trinas/replica/internal/service"
 	"trinas/replica/internal/statedir"
 	"trinas/replica/internal/survive"
 	"trinas/replica/internal/verify"
@@ -58,7 +61,10 @@ func (n *Node) openNetwork() error {
 // createReplicaParts creates the parts that look after this node's disks and replicas.
 func (n *Node) createReplicaParts() {
 	n.pools = pool.New(pool.Config{Env: n.env, OpenDir: n.opt.OpenPool, CloseIdle: n.closeIdle, StuckAfter: n.opt.PoolStuckAfter,
-		PeerTime: n.peerRequestTime, DataDiskErrors: &n.opt.DataDisk.readErrors,
+		DataDiskErrors: &n.opt.DataDisk.readErrors,
+		PeerTime: func(ctx context.Context, pool string) (time.Duration, bool) {
+			return n.peers.PoolRequestTime(ctx, pool)
+		},
 		Identity: func() *datadir.Identity { return n.keys.Identity() },
 		Save:     func(ctx context.Context, named []datadir.Pool) error { return n.keys.SetPools(ctx, named) },
 	})
@@ -70,7 +76,6 @@ func (n *Node) createReplicaParts() {
 		FollowPeers:    n.followPeers,
 		ReleaseBallast: func(p *pool.Pool) { n.space.Of(p).ReleaseBallast() },
 		HasLostState:   func(group uint64) bool { return n.incarnations.LossOf(group) != 0 },
-		CheckPoolMove:  n.checkPoolMove,
 		AllKnowXXH3:    func(id volume.ID) bool { return n.peers.AllSupport(id, peers.XXH3) },
 		Downgrading:    func() bool { return !n.peers.Supports(peers.XXH3) },
 		Pace:           func(pool string) readback.Pace { return n.verifier.Pace(pool, 0) },
@@ -80,6 +85,9 @@ func (n *Node) createReplicaParts() {
 		BlockedVolumes: n.blockedVolumes,
 		IsConnected:    func(node uint64) bool { return n.net.Connected(node) },
 		Recovering:     func() bool { return n.recovery.InProgress() },
+		CheckPoolMove: func(g *local.Replica, to *pool.Pool, needBytes uint64) error {
+			return n.placement.CheckPoolMove(g, n.space.StatusOf(to), needBytes)
+		},
 		CheckRebuild: func(ctx context.Context, v *cluster.Volume, failed, discard bool) error {
 			return n.placement.CheckRebuild(ctx, v, failed, discard)
 		},
@@ -88,7 +96,8 @@ func (n *Node) createReplicaParts() {
 		Interval: n.opt.VerifyInterval, BytesPerSecond: n.opt.VerifyBytesPerSecond, Repair: n.opt.VerifyRepair,
 		FollowsData: n.opt.VerifyRateFollowsData, CallTimeout: catalog.Timeout, ErrNoReplica: ErrNoReplica}
 	n.files = filecheck.New(filecheck.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, WAL: n.wal, Small: n.smallFiles,
-		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Pace: n.verifier.Pace, ReadFailed: n.readErrorsOf, DataDir: n.pools.Default()})
+		Interval: n.opt.VerifyInterval, Repair: n.opt.VerifyRepair, Pace: n.verifier.Pace, ReadFailed: n.readErrorsOf, DataDir: n.pools.Default(),
+		HasOtherReplica: func(id volume.ID) bool { return n.peers.HasOtherReplica(id) }})
 }
 
 // createPeerParts creates the parts that deal with the other nodes.
@@ -121,12 +130,14 @@ func (n *Node) createPeerParts() {
 
 // createVolumeParts creates the parts that act on volumes, wherever their replicas are.
 func (n *Node) createVolumeParts() {
-	n.requests = &request.Tracker{Env: n.env, Cluster: n.cluster, Status: n.Status, Serves: n.serves}
+	n.service = &service.Checker{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
+		WitnessMarks: func() map[uint64]group.WitnessPosition { return n.witness.Marks() }}
+	n.requests = &request.Tracker{Env: n.env, Cluster: n.cluster, Status: n.Status, Serves: n.service.Serves}
 	n.images = images.New(images.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		Do: n.Do, UnfitFor: n.unfitFor, UnlessCutOff: n.UnlessCutOff})
 	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images})
 	n.placement = placement.New(placement.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
-		Supervisor: n.supervisor, ReplaceAfter: n.opt.ReplaceAfter,
+		Supervisor: n.supervisor, ReplaceAfter: n.opt.ReplaceAfter, ReserveBytes: n.opt.ReserveBytes,
 		Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, Pools: n.Pools})
 	n.recovery = &survive.Recovery{Config: survive.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		LastQuorum: n.lastQuorum, Supervisor: n.supervisor, Images: n.images, ClusterLogEnd: n.clusterLogEnd,

@@ -12,6 +12,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/group"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/peers"
 	"trinas/replica/internal/status"
 	"trinas/replica/internal/verify"
@@ -47,7 +48,7 @@ func (n *Node) ownReport() status.Report {
 	out.Pools, out.InPools, out.PoolMoves = n.Pools(), n.supervisor.PoolsOfReplicas(), n.supervisor.PoolMoves()
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.requests.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
-	out.Damage, out.LostData, out.ReadErrors = n.files.Summary(), n.volumesWithLoss(), n.pools.Default().ReadErrors.Count(n.opt.Clock())
+	out.Damage, out.LostData, out.ReadErrors = n.files.Summary(), n.files.VolumesWithLoss(), n.pools.Default().ReadErrors.Count(n.opt.Clock())
 	switch {
 	case n.IsWitness():
 		out.Marks = n.witness.Marks()
@@ -81,7 +82,7 @@ func (n *Node) ownReport() status.Report {
 		if !st.Leads {
 			continue
 		}
-		if out.Groups[g.ID] = n.reportGroup(g, &st); g.Volume == nil {
+		if out.Groups[g.ID] = reportGroup(n.id, g, &st); g.Volume == nil {
 			continue
 		}
 		(*status.Problems)(&out.Problems).AddSlowReplicas(g.Name, &st, n.cluster.NodeName)
@@ -123,4 +124,15 @@ func (n *Node) ownReport() status.Report {
 		out.Leads = append(out.Leads, vs)
 	}
 	return out
+}
+
+// reportGroup describes a group that this node leads.
+func reportGroup(self uint64, g *local.Replica, st *group.Status) status.GroupReport {
+	r := status.GroupReport{Term: st.Term, Voters: g.Voters()}
+	for _, id := range slices.Sorted(maps.Keys(st.Members)) {
+		if g.ID == cluster.Group && id != self && status.StateOf(st.Members[id]) != UpToDate {
+			r.Lagging = append(r.Lagging, id)
+		}
+	}
+	return r
 }

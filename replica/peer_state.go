@@ -53,7 +53,7 @@ func (n *Node) fetchState(ctx context.Context, current bool) error {
 func (n *Node) fetchStateFrom(ctx context.Context, node uint64, current bool) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchWait)
 	defer cancel()
-	req, err := json.Marshal(stateAsked{Has: n.stateVersion(), Current: current})
+	req, err := json.Marshal(stateAsked{Has: versionOf(n.cluster), Current: current})
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (n *Node) fetchStateFrom(ctx context.Context, node uint64, current bool) er
 		return err
 	}
 	defer unlock()
-	if !told.At.after(n.stateVersion()) {
+	if !told.At.after(versionOf(n.cluster)) {
 		return nil
 	}
 	before := n.cluster.State()

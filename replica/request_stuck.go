@@ -44,13 +44,13 @@ func (n *Node) Stuck() []Stuck {
 			continue
 		}
 		var s Service
-		if n.checkService(&s, v); !s.CutOff {
+		if n.service.Check(&s, v); !s.CutOff {
 			continue
 		}
-		voters := n.reachOf(uint64(v.ID)).voters
+		voters := n.service.ReachOf(uint64(v.ID)).Voters
 		stuck := Stuck{Volume: v.Name, Reason: s.Reason, Replicas: n.cluster.NodeNames(voters)}
 		for _, id := range voters {
-			if n.isDiskless(id) {
+			if n.peers.IsDiskless(id) {
 				stuck.Diskless = append(stuck.Diskless, n.cluster.NodeName(id))
 			}
 		}

@@ -141,3 +141,13 @@ func (h verifyHost) Backoff(ctx context.Context, try int) error { return h.env.P
 func (h verifyHost) CheckFiles(ctx context.Context, id volume.ID, req verify.FileRequest) ([]readback.Damage, error) {
 	return h.files.Check(ctx, id, req)
 }
+
+// DamagedNodes implements verify.Host.
+func (h verifyHost) DamagedNodes() (nodes []uint64) {
+	for _, m := range h.cluster.State().Nodes {
+		if r, _ := h.peers.Recent(m.ID); r.Damage != "" || m.ID == h.id && h.files.Summary() != "" {
+			nodes = append(nodes, m.ID)
+		}
+	}
+	return nodes
+}

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"trinas/replica/cluster"
 	"trinas/replica/internal/call"
+	"trinas/replica/internal/catalog"
 )
 
 // This file implements how data nodes deal with a witness. A witness may run in a less secure
@@ -27,8 +27,8 @@ func (p stateVersion) after(other stateVersion) bool {
 	return p.Term > other.Term || p.Term == other.Term && p.Index > other.Index
 }
 
-func (n *Node) stateVersion() (p stateVersion) {
-	p.Index, p.Term = n.cluster.Applied()
+func versionOf(c *catalog.Catalog) (p stateVersion) {
+	p.Index, p.Term = c.Applied()
 	return p
 }
 
@@ -65,7 +65,7 @@ func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, erro
 			return nil, err
 		}
 	}
-	if !n.stateVersion().after(asked.Has) {
+	if !versionOf(n.cluster).after(asked.Has) {
 		return reply, nil
 	}
 	data, index, term, err := n.cluster.ForWitness()
@@ -73,30 +73,4 @@ func (n *Node) answerState(ctx context.Context, req, reply []byte) ([]byte, erro
 		data, err = json.Marshal(stateTold{At: stateVersion{term, index}, State: data})
 	}
 	return append(reply, data...), err
-}
-
-// soleUpToDateNode returns the other node that, according to the witness position, is the only one with a
-// volume's newest writes. It returns 0 if no such node is known.
-func (n *Node) soleUpToDateNode(v *cluster.Volume) uint64 {
-	g := n.replicas.Get(uint64(v.ID))
-	for _, id := range v.Replicas {
-		r, _ := n.peers.Recent(id)
-		if id == n.id && n.IsWitness() {
-			r.Marks = n.witness.Marks()
-		}
-		if mark := r.Marks[uint64(v.ID)]; mark.Primary != n.id && (g == nil && mark.Open || g != nil && !g.AdmittedBy(mark)) {
-			return mark.Primary
-		}
-	}
-	return 0
-}
-
-// newestText returns a message that explains why a volume is waiting for the node id.
-func (n *Node) newestText(volume string, id uint64) string {
-	s, node := n.cluster.State(), n.cluster.NodeName(id)
-	next := "start " + node
-	if len(n.peers.ReachedBy(&s, id)) > 0 {
-		next = fmt.Sprintf("%s is running, so repair the link between it and %s", node, n.identity.Name)
-	}
-	return fmt.Sprintf("node %s alone has the newest writes of volume %q, and the witness elects no other: %s", node, volume, next)
 }

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"fmt"
+	"slices"
 
 	"trinas/replica/cluster"
 	"trinas/replica/volume"
@@ -63,4 +64,19 @@ func (c *Catalog) Settings(id volume.ID) map[string]string {
 		return v.Settings
 	}
 	return nil
+}
+
+// AssignedTo returns the volumes of which a node should have a replica.
+func (c *Catalog) AssignedTo(node uint64) []cluster.Volume {
+	return slices.DeleteFunc(slices.Clone(c.State().Volumes), func(v cluster.Volume) bool {
+		return !slices.Contains(v.Replicas, node) && !slices.Contains(v.Leaving, node)
+	})
+}
+
+// GroupSubject names a group in a sentence.
+func (c *Catalog) GroupSubject(id uint64) string {
+	if id == cluster.Group {
+		return "the cluster's state"
+	}
+	return "volume " + c.VolumeName(volume.ID(id))
 }

@@ -49,6 +49,8 @@ type Config struct {
 	Repair   bool          // scheduled checks repair what they find
 	// Pace returns the pace for one check in a pool, with a lowest rate in bytes per second.
 	Pace func(pool string, leastRate int64) readback.Pace
+	// HasOtherReplica reports whether another node has the data of a volume.
+	HasOtherReplica func(volume.ID) bool
 	// ReadFailed returns the function to call once for each file in a pool that turns out to be unreadable.
 	ReadFailed func(*pool.Pool) func(error)
 }

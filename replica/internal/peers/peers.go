@@ -15,6 +15,7 @@ import (
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/status"
+	"trinas/replica/volume"
 )
 
 // Network is the part of the transport that a Table uses.
@@ -168,4 +169,11 @@ func (t *Table) Health(m *cluster.Member) (status.Health, string) {
 	default:
 		return r.Machine.Health, r.Machine.Reason
 	}
+}
+
+// HasOtherReplica reports whether another node has a replica of a volume, with data.
+func (t *Table) HasOtherReplica(id volume.ID) bool {
+	s := t.Cluster.State()
+	v := s.VolumeByID(id)
+	return v != nil && slices.ContainsFunc(slices.Concat(v.Replicas, v.Leaving), func(node uint64) bool { return node != t.Self && !t.IsWitness(node) })
 }

@@ -103,8 +103,11 @@ func (t *Table) Latest(node uint64) (r status.Report, age time.Duration, ok bool
 }
 
 // IsDiskless reports whether a node has said, since it last connected, that it runs without its data
-// directory.
+// directory. It also answers for this node.
 func (t *Table) IsDiskless(node uint64) bool {
+	if node == t.Self {
+		return t.Diskless
+	}
 	t.cache.mu.Lock()
 	defer t.cache.mu.Unlock()
 	return t.cache.by[node].Diskless != "" && t.cache.via[node].connection == t.Connection(node)
@@ -188,4 +191,14 @@ func (t *Table) gatherReports(ctx context.Context, wait, silent time.Duration) m
 // them.
 func (t *Table) GatherOnce(ctx context.Context) func() map[uint64]status.Report {
 	return sync.OnceValue(func() map[uint64]status.Report { return t.Gather(ctx) })
+}
+
+// PoolRequestTime is pool.Config.PeerTime.
+func (t *Table) PoolRequestTime(ctx context.Context, poolName string) (longest time.Duration, ok bool) {
+	for _, r := range t.Gather(ctx) {
+		if p, has := status.FindPool(r.Pools, poolName); has && p.Unavailable == "" {
+			longest, ok = max(longest, time.Duration(p.RequestMs)*time.Millisecond), true
+		}
+	}
+	return longest, ok
 }

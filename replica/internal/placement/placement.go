@@ -40,11 +40,12 @@ type Supervisor interface {
 // Config holds what a Planner needs from the node.
 type Config struct {
 	*env.Env
-	Cluster    *catalog.Catalog
-	Peers      *peers.Table
-	Replicas   *local.Table
-	Net        Network
-	Supervisor Supervisor
+	ReserveBytes uint64 // of each pool
+	Cluster      *catalog.Catalog
+	Peers        *peers.Table
+	Replicas     *local.Table
+	Net          Network
+	Supervisor   Supervisor
 
 	// ReplaceAfter is how long a node may be unreachable before its replicas move. 0 means never.
 	ReplaceAfter time.Duration

@@ -8,10 +8,13 @@ import (
 	"slices"
 
 	"trinas/replica/cluster"
+	"trinas/replica/disk"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/pool"
 	"trinas/replica/internal/status"
 	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
 // This file answers which pools the nodes can use, according to their last reports.
@@ -92,4 +95,31 @@ func (p *Planner) CheckPoolChange(ctx context.Context, volumeName, poolName stri
 		return fmt.Errorf("volume %s cannot move to pool %s: %w", volumeName, poolName, err)
 	}
 	return nil
+}
+
+// NewDiskCheck returns a function that applies check to a new disk for a pool. Only that function touches the disk.
+// The sizes of the volumes in lost need not be known.
+func (p *Planner) NewDiskCheck(ctx context.Context, poolName string, lost []string, check func(*status.Status, status.PoolStatus) error) func(disk.FS) error {
+	st, unknown := p.statusWithSizes(ctx, poolName, lost)
+	return func(fsys disk.FS) error {
+		space, err := fsys.Space()
+		if err = cmp.Or(err, unknown); err != nil {
+			return err
+		}
+		return check(st, status.PoolStatus{Name: poolName, Path: fsys.Path("."), TotalBytes: space.TotalBytes,
+			FreeBytes: space.FreeBytes - min(space.FreeBytes, p.ReserveBytes)})
+	}
+}
+
+// CheckPoolMove returns an error unless it is this replica's turn to move, and the pool has space for it.
+func (p *Planner) CheckPoolMove(g *local.Replica, to status.PoolStatus, needBytes uint64) error {
+	st := p.Status(p.Peers.GatherQuickly(p.Context()))
+	switch next := status.NextToChangePool(&st, volume.ID(g.ID), to.Name); next {
+	case p.Name:
+		return adviseSpace(checkSpace(to, next, needBytes, forMove))
+	case "":
+		return status.MoveWaits("the volume's replicas are changing")
+	default:
+		return status.MoveWaits("the replica on " + next + " moves first")
+	}
 }

@@ -58,11 +58,6 @@ func adviseSpace(err error) error {
 	return fmt.Errorf("%w: free space there, or enlarge it", err)
 }
 
-// CheckSpaceForMove returns an error unless a node's pool can take that many more bytes of a replica.
-func CheckSpaceForMove(ps status.PoolStatus, node string, needBytes uint64) error {
-	return adviseSpace(checkSpace(ps, node, needBytes, forMove))
-}
-
 // spaceOn returns a node's pool, if its free space is known.
 func (p *Planner) spaceOn(id uint64, name string) (ps status.PoolStatus, known bool) {
 	if ps, has := status.FindPool(p.poolsOn(id), name); has {
@@ -127,9 +122,9 @@ func (p *Planner) incomingBytes(st *status.Status, s cluster.State, poolName str
 	return bytes, nil
 }
 
-// StatusWithSizes returns a status for CheckNewDisk or CheckDiskForMove. It has the sizes of the volumes that this
+// statusWithSizes returns a status for CheckNewDisk or CheckDiskForMove. It has the sizes of the volumes that this
 // node could copy into a pool, except for the named ones.
-func (p *Planner) StatusWithSizes(ctx context.Context, poolName string, except []string) (*status.Status, error) {
+func (p *Planner) statusWithSizes(ctx context.Context, poolName string, except []string) (*status.Status, error) {
 	var inPool []volume.ID
 	for _, v := range p.Cluster.State().Volumes {
 		if pool.Of(&v) == poolName && slices.Contains(v.Replicas, p.Self) && len(v.Replicas) > 1 && !slices.Contains(except, v.Name) {

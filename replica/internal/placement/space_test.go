@@ -12,7 +12,7 @@ func TestCheckSpaceForMove(t *testing.T) {
 		free, need uint64
 		fits       bool
 	}{{200, 50, true}, {200, 51, false}, {130, 1, false}, {130, 0, true}, {0, 0, false}} {
-		err := CheckSpaceForMove(status.PoolStatus{Name: "hdd", FreeBytes: tt.free << 20, TotalBytes: 1000 << 20}, "n1", tt.need<<20)
+		err := checkSpace(status.PoolStatus{Name: "hdd", FreeBytes: tt.free << 20, TotalBytes: 1000 << 20}, "n1", tt.need<<20, forMove)
 		if (err == nil) != tt.fits {
 			t.Errorf("%d MiB into a pool with %d of 1000 free: %v", tt.need, tt.free, err)
 		}

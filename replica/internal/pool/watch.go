@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"trinas/replica/internal/diskhealth"
@@ -106,4 +107,18 @@ func (s *Set) reattach(p *Pool) error {
 	}
 	_, err := p.Dir()
 	return err
+}
+
+// SpinUpTimeout is how long ProbeDisks waits. It covers the spin-up of a hard disk.
+const SpinUpTimeout = 20 * time.Second
+
+// ProbeDisks answers call.ProbeDisks, which has no content. The data disk needs none, because it never sleeps.
+func (s *Set) ProbeDisks(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, SpinUpTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, p := range s.List()[1:] {
+		all.Go(func() { p.Health.AwaitProbe(ctx) })
+	}
+	all.Wait()
 }

@@ -17,6 +17,7 @@ import (
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/status"
 )
 
 // File is the name of the copy. It holds a Copy in JSON, sealed (disk.Seal).
@@ -127,4 +128,13 @@ func (k *Keeper) Failure() error {
 		return *err
 	}
 	return nil
+}
+
+// Problems reports a Failure, for the node of that name.
+func (k *Keeper) Problems(node string) (l status.Problems) {
+	if err := k.Failure(); err != nil {
+		l.Add(status.StateDirFailed, status.OnNodes(node), "check the free space and the disk under state_dir on that node",
+			"the guests on %s may hang if its data disk fails, because it cannot update the copy of its identity: %v", node, err)
+	}
+	return l
 }

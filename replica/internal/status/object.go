@@ -5,7 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"trinas/replica/cluster"
+	"trinas/replica/internal/catalog"
 	"trinas/replica/text"
+	"trinas/replica/volume"
 )
 
 // Object is what a problem concerns. With the problem's Check, it identifies the problem for mutes and
@@ -49,4 +52,12 @@ func (p Problem) textSubject() string {
 	head, _, _ := strings.Cut(p.Text, ": ")
 	words := slices.DeleteFunc(strings.Fields(head), func(word string) bool { return word[0] >= '0' && word[0] <= '9' })
 	return p.Check + ": " + strings.Join(words, " ")
+}
+
+// OnReplica returns the Object for a node's replica of a group.
+func OnReplica(c *catalog.Catalog, node string, group uint64) Object {
+	if group == cluster.Group {
+		return Object{Nodes: node, Cluster: true}
+	}
+	return Object{Nodes: node, Volume: c.VolumeName(volume.ID(group))}
 }

@@ -1,4 +1,4 @@
-package replica
+package incarnation
 
 import (
 	"maps"
@@ -12,24 +12,24 @@ import (
 	"trinas/replica/volume"
 )
 
-// lostTailProblems reports the elections that wait because this node's log has lost its tail, and the
+// Problems reports the elections that wait because this node's log has lost its tail, and the
 // writes that may be lost with it (group/losttail.go).
-func (n *Node) lostTailProblems() (l status.Problems) {
-	for _, g := range n.replicas.List() {
+func (t *Tracker) Problems() (l status.Problems) {
+	for _, g := range t.Replicas.List() {
 		wait := g.ElectionWait()
 		if wait == nil {
 			continue
 		}
 		var names []string
 		for _, id := range wait.Members {
-			names = append(names, n.cluster.NodeName(id))
+			names = append(names, t.Cluster.NodeName(id))
 		}
 		awaited := text.List(names, "and")
-		l.Add(status.ElectionWaits, n.replicaObject(g.ID), "start "+awaited+"; otherwise wait, and the others continue without those writes",
+		l.Add(status.ElectionWaits, status.OnReplica(t.Cluster, t.Name, g.ID), "start "+awaited+"; otherwise wait, and the others continue without those writes",
 			"the election for %s waits for %s: the log on %s has lost writes that may have been acknowledged; at most %s is left",
-			n.groupSubject(g.ID), awaited, n.identity.Name, wait.Left.Round(time.Second))
+			t.Cluster.GroupSubject(g.ID), awaited, t.Name, wait.Left.Round(time.Second))
 	}
-	s, lost := n.cluster.State(), n.incarnations.LostWrites()
+	s, lost := t.Cluster.State(), t.LostWrites()
 	for _, id := range slices.Sorted(maps.Keys(lost)) {
 		what, next := "the images are not known", "check the file systems and the newest data of the volume's guests"
 		switch files := lost[id].Files; {
@@ -44,19 +44,12 @@ func (n *Node) lostTailProblems() (l status.Problems) {
 			}
 			what, next = "they went to "+strings.Join(names, ", "), "check the file systems and the newest data in those images"
 		}
-		object := n.replicaObject(id)
+		object := status.OnReplica(t.Cluster, t.Name, id)
 		object.Time = lost[id].Time.Unix()
 		l.Add(status.WritesMaybeLost, object, next+", and that node's disk; this warning ends after 7 days, or with trinas health mute "+status.WritesMaybeLost.Name,
 			"the last writes to %s before %s stopped may be lost: %s (noticed %s)",
-			n.groupSubject(id), n.identity.Name, what, lost[id].Time.UTC().Format("2006-01-02 15:04 UTC"))
+			t.Cluster.GroupSubject(id), t.Name, what, lost[id].Time.UTC().Format("2006-01-02 15:04 UTC"))
 	}
 	return l
 }
 
-// groupSubject names a group in a sentence.
-func (n *Node) groupSubject(id uint64) string {
-	if id == cluster.Group {
-		return "the cluster's state"
-	}
-	return "volume " + n.cluster.VolumeName(volume.ID(id))
-}

@@ -66,7 +66,9 @@ func (g *Group) PeerLost(node uint64, gone bool) {
 	// it.
 	g.post(event{call: func() {
 		g.raft.ReportSnapshot(node, raft.SnapshotFailure)
-		g.member(node).leadership.forgetCopies()
+		l := &g.member(node).leadership
+		l.forgetCopies()
+		l.unanswered = unansweredAppend{}
 		if g.Leads() {
 			g.findExcluded(g.opt.Clock())
 			for _, id := range g.witnessTracker.witnesses {

@@ -36,6 +36,7 @@ type memberLeadership struct {
 	portBytesPerSecond int64
 
 	references referenceQueue
+	unanswered unansweredAppend // probe.go
 
 	// slowLog is set if it has reported a slow log. Its log is known to be fast only if logReported
 	// is set too.

@@ -38,7 +38,7 @@ func (g *Group) step(e *event) {
 		}
 	case raftpb.MsgAppResp:
 		sender := g.member(from)
-		sender.leadership.resyncing = false
+		sender.leadership.resyncing, sender.leadership.unanswered = false, unansweredAppend{}
 		if !m.GetReject() && m.GetTerm() == g.term {
 			sender.leadership.answered = true
 		}
@@ -328,8 +328,12 @@ func (g *Group) send(m *raftpb.Message) {
 			g.commits[to] = m // the next append or the next tick sends the commit index
 			return
 		}
+		l := &g.member(to).leadership
+		if !l.unanswered.allows(m.GetEntries(), g.ticks.Load(), g.opt.Heartbeat) {
+			return
+		}
 		delete(g.commits, to)
-		g.member(to).leadership.references.use(m)
+		l.references.use(m)
 	case raftpb.MsgHeartbeat:
 		if out.Round = int64(g.moment); out.Round == 0 {
 			out.Round = int64(g.opt.Clock())

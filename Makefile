@@ -84,7 +84,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix years plugin-test proxmox-test zfs-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -284,6 +284,9 @@ race-sim: ## all short tests in virtual time, unseeded and with the race detecto
 
 damage-matrix: ## every kind of damage to every kind of file, in the order of steps that FIRST=x chooses
 	SEEDS=1 FIRST=$(FIRST) $(GO) test -count 1 -timeout 60m ./replica/sim -run TestDamageMatrix
+
+condition-pairs: ## every pair of sick nodes and cut links, with the timing that FIRST=x chooses
+	ALL_PAIRS=1 SEEDS=1 FIRST=$(FIRST) $(GO) test -count 1 -timeout 60m ./replica/sim -run TestSim_ConditionPairs
 
 years: build/seeded ## the events of five years leave a cluster as small and quick as a young one (YEARS_PERCENT=1: a share of them)
 	YEARS_PERCENT=$(or $(YEARS_PERCENT),100) build/seeded sim -only 'TestYears_.*' -first $(or $(FIRST),1) -limit 120m -o build/years.log

@@ -172,16 +172,25 @@ func (e *endpoint) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if e.impaired(to) {
 		return e.sendImpaired(to, ms, delay)
 	}
-	d := delivery{at: time.Now().Add(delay + e.net.sending(e.self, ms)), ms: cloned(ms)}
+	// Entries have their own connection, so heartbeats pass the queue of a busy port.
+	for kind, part := range byLane(ms) {
+		d := delivery{at: time.Now().Add(delay + e.net.sending(e.self, part)), ms: cloned(part)}
+		dropped = e.sendOn(lane{e.self, to, kind}, d, copies, late) || dropped
+	}
+	return dropped
+}
+
+// sendOn sends one or two copies of a delivery. The last one comes late.
+func (e *endpoint) sendOn(l lane, d delivery, copies int, late time.Duration) (dropped bool) {
 	if copies == 2 {
-		again := delivery{at: d.at.Add(late), ms: cloned(ms)}
-		e.begin(func() { e.deliver(to, again) })
+		again := delivery{at: d.at.Add(late), ms: cloned(d.ms)}
+		e.begin(func() { e.deliver(l.to, again) })
 	} else if late > 0 {
 		d.at = d.at.Add(late)
-		e.begin(func() { e.deliver(to, d) })
+		e.begin(func() { e.deliver(l.to, d) })
 		return false
 	}
-	return !e.enqueue(lane{e.self, to, beatLane}, d) // between sound ports one lane stands for all
+	return !e.enqueue(l, d)
 }
 
 // enqueue has a delivery follow the earlier ones of its lane, and reports whether it will.

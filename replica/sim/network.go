@@ -21,7 +21,7 @@ import (
 	"trinas/replica/transport"
 )
 
-// Network connects the nodes of a Cluster. Messages between two nodes keep their order and are
+// Network connects the nodes of a Cluster. Messages on one lane keep their order and are
 // delayed by 0.1 to 1 ms, unless their way is cut or the weather is bad.
 type Network struct {
 	mu      sync.Mutex
@@ -194,7 +194,8 @@ func newNetwork(seed uint64) *Network {
 		paused: map[uint64]chan struct{}{}, busy: map[uint64]time.Time{}, sent: map[[2]uint64]time.Time{},
 		sentBytes: map[uint64]int{},
 		accepted:  map[[2]*transport.Identity]bool{},
-		ports:     ports{faults: map[uint64]Port{}, portBusy: map[uint64]time.Time{}, laneBusy: map[lane]time.Time{}, jammed: map[lane]time.Time{}},
+		ports: ports{faults: map[uint64]Port{}, portBusy: map[uint64]time.Time{}, laneBusy: map[lane]time.Time{}, jammed: map[lane]time.Time{},
+			told: map[lane]time.Duration{}},
 	}
 }
 

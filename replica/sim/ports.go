@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"iter"
 	"os"
 	"slices"
 	"strings"
@@ -48,9 +49,10 @@ const (
 // ports is part of Network, and guarded by its lock.
 type ports struct {
 	faults   map[uint64]Port
-	portBusy map[uint64]time.Time // until when a slow port carries what it was given
-	laneBusy map[lane]time.Time   // when the last thing that was sent arrives
-	jammed   map[lane]time.Time   // when a lane breaks whose packet never arrives
+	portBusy map[uint64]time.Time   // until when a slow port carries what it was given
+	laneBusy map[lane]time.Time     // when the last thing that was sent arrives
+	jammed   map[lane]time.Time     // when a lane breaks whose packet never arrives
+	told     map[lane]time.Duration // the queue delays in the answers to probes
 }
 
 const fallbackPrefix = "fallback."
@@ -75,7 +77,7 @@ func (n *Network) portDown(from, to uint64) bool {
 
 // transit is how much longer bytes take through the faulty ports of two nodes; ok is false if they never arrive. mu is held.
 func (n *Network) transit(l lane, bytes int) (took time.Duration, ok bool) {
-	now := time.Now()
+	now, slowest := time.Now(), time.Duration(0) // the two ports work at the same time
 	for _, node := range []uint64{l.from, l.to} {
 		p := n.ports.faults[node]
 		if p.Down || p.MaxBytes > 0 && bytes > p.MaxBytes {
@@ -93,13 +95,14 @@ func (n *Network) transit(l lane, bytes int) (took time.Duration, ok bool) {
 		if p.BytesPerSecond == 0 {
 			continue
 		}
-		took += time.Duration(bytes) * time.Second / time.Duration(p.BytesPerSecond)
+		passes := time.Duration(bytes) * time.Second / time.Duration(p.BytesPerSecond)
 		if l.kind == bulkLane || l.kind == callLane { // small flows get their share at once
-			took += max(0, n.ports.portBusy[node].Sub(now))
-			n.ports.portBusy[node] = now.Add(took)
+			passes += max(0, n.ports.portBusy[node].Sub(now))
+			n.ports.portBusy[node] = now.Add(passes)
 		}
+		slowest = max(slowest, passes)
 	}
-	return took, true
+	return took + slowest, true
 }
 
 // impaired reports whether traffic for a node meets a faulty port.
@@ -143,13 +146,21 @@ func (e *endpoint) reconnect(to uint64) {
 	}
 }
 
-// sendImpaired is Send through a faulty port. Entries and heartbeats have their own lanes.
-func (e *endpoint) sendImpaired(to uint64, ms []transport.Message, delay time.Duration) (dropped bool) {
-	for _, kind := range []laneKind{beatLane, bulkLane} {
-		part := slices.DeleteFunc(slices.Clone(ms), func(m transport.Message) bool { return transport.IsBulk(m) != (kind == bulkLane) })
-		if len(part) == 0 {
-			continue
+// byLane divides messages between the lanes, as the transport does.
+func byLane(ms []transport.Message) iter.Seq2[laneKind, []transport.Message] {
+	return func(yield func(laneKind, []transport.Message) bool) {
+		for _, kind := range []laneKind{beatLane, bulkLane} {
+			part := slices.DeleteFunc(slices.Clone(ms), func(m transport.Message) bool { return transport.IsBulk(m) != (kind == bulkLane) })
+			if len(part) > 0 && !yield(kind, part) {
+				return
+			}
 		}
+	}
+}
+
+// sendImpaired is Send through a faulty port.
+func (e *endpoint) sendImpaired(to uint64, ms []transport.Message, delay time.Duration) (dropped bool) {
+	for kind, part := range byLane(ms) {
 		bytes := 0
 		for _, m := range part {
 			bytes += headerBytes
@@ -205,6 +216,20 @@ func (e *endpoint) probeTime(to uint64, addr string, bytes int) (time.Duration, 
 		return took, syscall.ECONNREFUSED
 	}
 	return took, nil
+}
+
+// SetQueueDelayFor sets what this node's answers to probes tell another, on all links.
+func (e *endpoint) SetQueueDelayFor(to uint64, _ int, delay time.Duration) {
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	e.net.ports.told[lane{e.self, to, probeLane}] = delay
+}
+
+// QueueDelayOf returns what another node tells this one.
+func (e *endpoint) QueueDelayOf(from uint64, _ int) time.Duration {
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	return e.net.ports.told[lane{from, e.self, probeLane}]
 }
 
 // Use moves the traffic for a node to one of the networks.

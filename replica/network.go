@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/replica/internal/incarnation"
+	"trinas/replica/internal/link"
 	"trinas/replica/transport"
 )
 
@@ -76,7 +77,9 @@ func (net *network) sendNow(to uint64, ms []transport.Message) (dropped bool) {
 	return net.Network.Send(to, ms)
 }
 
-// The following methods implement link.LoadReporter. Only the real transport has ports and queues.
+// The following methods implement link.LoadReporter. Only the real transport has ports.
+
+var _ link.DelayCarrier = (*transport.Transport)(nil)
 
 func (net *network) PortTo(addr string) (name string, sent, received uint64, err error) {
 	if _, ok := net.Network.(*transport.Transport); ok {
@@ -85,15 +88,15 @@ func (net *network) PortTo(addr string) (name string, sent, received uint64, err
 	return "", 0, 0, errors.ErrUnsupported
 }
 
-func (net *network) SetQueueDelayFor(node uint64, link int, delay time.Duration) {
-	if t, ok := net.Network.(*transport.Transport); ok {
-		t.SetQueueDelayFor(node, link, delay)
+func (net *network) SetQueueDelayFor(node uint64, number int, delay time.Duration) {
+	if t, ok := net.Network.(link.DelayCarrier); ok {
+		t.SetQueueDelayFor(node, number, delay)
 	}
 }
 
-func (net *network) QueueDelayOf(node uint64, link int) time.Duration {
-	if t, ok := net.Network.(*transport.Transport); ok {
-		return t.QueueDelayOf(node, link)
+func (net *network) QueueDelayOf(node uint64, number int) time.Duration {
+	if t, ok := net.Network.(link.DelayCarrier); ok {
+		return t.QueueDelayOf(node, number)
 	}
 	return 0
 }

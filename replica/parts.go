@@ -9,6 +9,7 @@ import (
 	"trinas/replica/internal/addresses"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/datadir"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/eviction"
 	"trinas/replica/internal/expiry"
@@ -17,6 +18,7 @@ import (
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/keys"
 	"trinas/replica/internal/lastquorum"
+	"trinas/replica/internal/link"
 	"trinas/replica/internal/local"
 	"trinas/replica/internal/membership"
 	"trinas/replica/internal/mutes"
@@ -63,7 +65,11 @@ func (n *Node) createReplicaParts() {
 	n.pools = pool.New(pool.Config{Env: n.env, OpenDir: n.opt.OpenPool, CloseIdle: n.closeIdle, StuckAfter: n.opt.PoolStuckAfter,
 		DataDiskErrors: &n.opt.DataDisk.readErrors,
 		PeerTime: func(ctx context.Context, pool string) (time.Duration, bool) {
-			return n.peers.PoolRequestTime(ctx, pool)
+			took, ok := n.peers.PoolRequestTime(ctx, pool)
+			if n.links.CPU.IsSaturated(n.opt.Clock()) { // the disk's probes wait for a CPU too
+				took += 2 * diskhealth.SlowRequest
+			}
+			return took, ok
 		},
 		Identity: func() *datadir.Identity { return n.keys.Identity() },
 		Save:     func(ctx context.Context, named []datadir.Pool) error { return n.keys.SetPools(ctx, named) },
@@ -164,6 +170,13 @@ func (n *Node) beginIncarnation() (err error) {
 // open, so that the peers' first messages, which announce the leaders, are not missed.
 func (n *Node) connectPeers() {
 	n.followPeers()
+	if n.opt.CPUTimes != nil {
+		n.env.Every(link.CPUSampleEvery, func(context.Context) {
+			ran, waited := n.opt.CPUTimes()
+			n.links.CPU.Sample(ran, waited, n.opt.Clock())
+			n.speed.AllowForCPUs(n.links.CPU.IsSaturated(n.opt.Clock()))
+		})
+	}
 	n.env.Go(n.eviction.ReleaseVotes)
 	n.env.Go(n.supervisor.Run)
 	n.env.Go(n.addresses.Run)

@@ -154,6 +154,9 @@ type Options struct {
 	// PortBytesPerSecond is the speed of the network port that leads to the other nodes. Primaries avoid a
 	// port that is much slower than the others. 0 means unknown.
 	PortBytesPerSecond int64
+	// CPUTimes returns how long this process has run, and how long it has waited for a CPU. With it, the node does not
+	// blame its links and its log for saturated CPUs. It may be nil.
+	CPUTimes func() (ran, waited time.Duration)
 	// NoCompression keeps this node from compressing the data that it sends over a busy link.
 	NoCompression bool
 

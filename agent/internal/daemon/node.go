@@ -15,6 +15,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/sizing"
+	"trinas/agent/load"
 	"trinas/replica"
 )
 
@@ -35,6 +36,7 @@ func (d *daemon) replicaOptions(limits config.Limits, portSpeed config.Size) rep
 		PoolStuckAfter:     time.Duration(c.Log.StuckAfter),
 		Listen:             c.Peer.Listen,
 		PortBytesPerSecond: int64(portSpeed),
+		CPUTimes:           load.OwnCPUTimes,
 		NoCompression:      !c.Peer.Compress,
 		LogBytes:           limits.LogBytes,
 		LogAll:             !c.Log.LargeOnce,

@@ -52,4 +52,3 @@ func (t *Tracker) Problems() (l status.Problems) {
 	}
 	return l
 }
-

@@ -33,6 +33,11 @@ const (
 type LoadReporter interface {
 	// PortTo returns the name and the counters of the network interface that leads to addr.
 	PortTo(addr string) (name string, sent, received uint64, err error)
+	DelayCarrier
+}
+
+// DelayCarrier carries the queue delays in the answers to probes.
+type DelayCarrier interface {
 	// SetQueueDelayFor sets what this node tells another about one of their links.
 	SetQueueDelayFor(node uint64, link int, delay time.Duration)
 	// QueueDelayOf returns what a node has told in its last answer to a probe.
@@ -54,8 +59,11 @@ func (m *Monitor) excusedDelay(node uint64, p *peer, link int, roundTrip time.Du
 	if m.noteRoundTrip(p, link, roundTrip) >= leastQueueDelay {
 		own = m.queueDelay(p, link)
 	}
+	if m.CPU.IsSaturated(m.Clock()) {
+		own = saturatedDelay
+	}
 	m.Net.SetQueueDelayFor(node, link, own)
-	return queueRoundTrips * min(own+m.Net.QueueDelayOf(node, link), mostQueueDelay)
+	return max(queueRoundTrips*min(own+m.Net.QueueDelayOf(node, link), mostQueueDelay), m.cpuExcuse(node, link))
 }
 
 // noteRoundTrip records a round trip, and returns the longest current one of all peers on that link.

@@ -57,6 +57,7 @@ const unusedEvery = 10 * time.Second
 // Monitor watches the links to the peers. Its methods may be called concurrently.
 type Monitor struct {
 	Config
+	CPU     CPUWatch
 	running sync.WaitGroup
 
 	mu     sync.RWMutex
@@ -187,7 +188,7 @@ func (m *Monitor) probe(ctx context.Context, node uint64, p *peer, link int, lar
 		return m.Net.Probe(ctx, node, link, p.Addresses[link], padBytes)
 	}
 	r := round{began: m.Clock()}
-	r.err = send(0, m.Timeout)
+	r.err = send(0, m.Timeout+m.cpuExcuse(node, link))
 	r.ended = m.Clock()
 	if r.small = r.ended - r.began; r.err != nil {
 		return r

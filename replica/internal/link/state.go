@@ -52,7 +52,7 @@ type round struct {
 	complete     bool          // it had all probes that this link gets
 	hadLarge     bool          // the small one was answered, and a large one followed
 	small, large time.Duration // how long they took
-	excused      time.Duration // how much of that the queues of busy ports explain (load.go)
+	excused      time.Duration // how much of that the queues of busy ports or CPUs explain (load.go)
 	err          error
 }
 

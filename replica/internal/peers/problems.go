@@ -11,8 +11,12 @@ func (t *Table) Problems() (all status.Problems) {
 	return all
 }
 
-// Problems reports this node's faulty links.
+// Problems reports this node's faulty links, and saturated CPUs.
 func (l *Links) Problems() (all status.Problems) {
+	if l.CPU.Lasts() {
+		all.Add(status.CPUSaturated, status.OnNodes(l.table.Name), "find what uses them (trinas load, top), and limit it or move guests away",
+			"the CPUs of %s are saturated, which delays its agent", l.table.Name)
+	}
 	for _, id := range l.table.IDs() {
 		all.AddLinks(l.table.Name, l.table.Cluster.NodeName(id), l.Links(id))
 	}

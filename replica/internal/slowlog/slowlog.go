@@ -32,6 +32,8 @@ const (
 	slowWindow  = 10 * time.Second
 	slowQuiet   = 30 * time.Second
 	slowLasting = 30 * time.Second
+	// saturatedThreshold replaces Threshold while the CPUs are saturated. A write waits for a CPU several times.
+	saturatedThreshold = 2 * time.Second
 )
 
 // Detector detects that a node's log is slow.
@@ -45,6 +47,15 @@ type Detector struct {
 	late     []time.Duration // when the last slowSyncs slow writes were noticed
 	slow     bool
 	since    time.Duration // when slow became true
+
+	saturated bool
+}
+
+// AllowForCPUs sets whether the CPUs are saturated.
+func (s *Detector) AllowForCPUs(saturated bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.saturated = saturated
 }
 
 // Synced records the duration of a completed write.
@@ -68,7 +79,11 @@ func (s *Detector) wake(now time.Duration) {
 // count records one slow write for each Threshold in taken that has not been counted yet. The caller
 // must hold mu.
 func (s *Detector) count(taken, now time.Duration) {
-	for times := int((taken - s.frozen) / Threshold); s.inflight < times; s.inflight++ {
+	threshold := Threshold
+	if s.saturated {
+		threshold = saturatedThreshold
+	}
+	for times := int((taken - s.frozen) / threshold); s.inflight < times; s.inflight++ {
 		s.late = append(s.late, now)
 	}
 	if extra := len(s.late) - slowSyncs; extra > 0 {

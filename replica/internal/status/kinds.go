@@ -102,6 +102,8 @@ var (
 		Meaning: "A node has lost data that it had acknowledged, and has no vote until it has caught up."})
 	NodeFull = declare(Kind{Name: "node-full", Severity: Warning, NodeHealth: Unfit,
 		Meaning: "A node's data directory accepts no new data."})
+	CPUSaturated = declare(Kind{Name: "cpu-saturated", Severity: Warning,
+		Meaning: "A node's agent waits for a CPU much of the time. Its links and its disks are allowed longer delays meanwhile."})
 	MetadataFull = declare(Kind{Name: "metadata-full", Severity: Warning,
 		Meaning: "The volumes' metadata has reached memory.tables on a node, which refuses snapshots and clones."})
 	FileDamaged = declare(Kind{Name: "file-damaged", Severity: Warning,

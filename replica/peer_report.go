@@ -46,6 +46,10 @@ func (n *Node) ownReport() status.Report {
 	n.keys.Report(&out)
 	out.FreeBytes, out.Lack = max(n.dataDirSpace().AboveReserve(), 1), n.dataDirSpace().Shortage()
 	out.Pools, out.InPools, out.PoolMoves = n.Pools(), n.supervisor.PoolsOfReplicas(), n.supervisor.PoolMoves()
+	out.PeakTimes = map[string]time.Duration{}
+	for _, p := range n.pools.List() {
+		out.PeakTimes[p.Name] = p.Health.PeakTime()
+	}
 	out.Majority, out.Misses, out.Silent = n.lastQuorum.Noted(cluster.Group), n.peers.Misses(&s), n.peers.LongSilent()
 	out.Waits, out.Problems, out.Impaired, out.Forgot = n.requests.Waits(), n.ownProblems(), n.links.Impaired(), n.incarnations.HasLoss()
 	out.Damage, out.LostData, out.ReadErrors = n.files.Summary(), n.files.VolumesWithLoss(), n.pools.Default().ReadErrors.Count(n.opt.Clock())

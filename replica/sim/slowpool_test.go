@@ -83,6 +83,9 @@ func TestSlowPool_Saturated(t *testing.T) {
 				mostBacklog = max(mostBacklog, d.backlog())
 				mostLog = max(mostLog, uint64(c.Node(uint64(i+1)).Status(context.Background()).Log.Bytes))
 			}
+			if problems := c.problems(1); slices.Contains(problems, "disk-slow") || slices.Contains(problems, "replica-slow") {
+				t.Errorf("one of three similar disks is blamed: %v", problems)
+			}
 			for _, r := range c.bulkStatus(1).Replicas {
 				if r.State != replica.UpToDate && second != 10 {
 					t.Errorf("a replica is %s", r.State)
@@ -132,5 +135,16 @@ func TestSlowPool_SlowApply(t *testing.T) {
 		if writes := len(c.randomWrites(c.bulk, c.image, 1, 4000, 0, 5*time.Second)); writes < 5*20 || writes > 5*60 {
 			t.Errorf("%d writes in 5 s, with secondaries that apply 50 a second", writes)
 		}
+	})
+}
+
+// Goal: health names a disk that sets the pace with far less than the others' speed.
+func TestSlowPool_NamesSlowDisk(t *testing.T) {
+	withPools(t, 1, 3, func(t *testing.T, c *poolCase) {
+		c.slowDown(1, 150)
+		c.slowDown(2, 150)
+		c.slowDown(3, 55)
+		c.randomWrites(c.bulk, c.image, 16, 8000, 0, 20*time.Second)
+		c.mustReport(1, replica.Warning, "replica-slow", "the replica on node3")
 	})
 }

@@ -41,7 +41,7 @@ type Disk struct {
 	GiveUp func(waited time.Duration) error
 	// StallAfter is how long a Check may take before the disk counts as stalled.
 	StallAfter time.Duration
-	// PeerTime returns the longest RequestTime of the disks that hold the other replicas. ok is false if there
+	// PeerTime returns the longest PeakTime of the disks that hold the other replicas. ok is false if there
 	// are none. It is called only while this disk's requests are slow.
 	PeerTime func(context.Context) (longest time.Duration, ok bool)
 	// Changed is called with the result of Trouble when the disk becomes impaired, and when that ends.
@@ -236,12 +236,17 @@ func (m *Monitor) Stall() <-chan struct{} {
 }
 
 // RequestTime returns the median time that the disk has lately taken for a request. It is 0 for an idle disk.
-func (m *Monitor) RequestTime() time.Duration {
+func (m *Monitor) RequestTime() time.Duration { return m.sortedTimes()[samples/2] }
+
+// PeakTime returns the second longest of those times. Under load, the medians of equal disks differ widely.
+func (m *Monitor) PeakTime() time.Duration { return m.sortedTimes()[samples-2] }
+
+func (m *Monitor) sortedTimes() [samples]time.Duration {
 	m.mu.Lock()
 	times := m.times
 	m.mu.Unlock()
 	slices.Sort(times[:])
-	return times[samples/2]
+	return times
 }
 
 // Trouble completes the sentence "The disk ..." for an impaired disk. Otherwise it returns "".

@@ -197,7 +197,7 @@ func (t *Table) GatherOnce(ctx context.Context) func() map[uint64]status.Report 
 func (t *Table) PoolRequestTime(ctx context.Context, poolName string) (longest time.Duration, ok bool) {
 	for _, r := range t.Gather(ctx) {
 		if p, has := status.FindPool(r.Pools, poolName); has && p.Unavailable == "" {
-			longest, ok = max(longest, time.Duration(p.RequestMs)*time.Millisecond), true
+			longest, ok = max(longest, time.Duration(p.RequestMs)*time.Millisecond, r.PeakTimes[poolName]), true
 		}
 	}
 	return longest, ok

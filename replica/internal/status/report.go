@@ -84,6 +84,8 @@ type Report struct {
 	// Failed that the sender does not count.
 	Diskless string `json:"diskless,omitempty"`
 
+	// PeakTimes has diskhealth.Monitor.PeakTime by pool. Releases up to 0.6.0 omit it.
+	PeakTimes map[string]time.Duration `json:"peak_times_ns,omitempty"`
 	// Sizes has the size of each of the sender's complete replicas. Releases up to 0.6.0 omit it.
 	Sizes map[volume.ID]ReplicaSize `json:"sizes,omitempty"`
 

@@ -276,7 +276,7 @@ func (g *Group) changeConf(e *raftpb.Entry) (*raftpb.ConfState, error) {
 	g.post(event{call: func() {
 		before := g.raft.Status().Config.Voters.IDs()
 		cs := g.raft.ApplyConfChange(cc)
-		g.noteEntered(before, e.GetIndex())
+		g.marks.noteEntered(before, g.raft.Status().Config.Voters.IDs(), e.GetIndex())
 		g.publishVoters()
 		// Heartbeat responses from the old majority no longer count toward the lease.
 		g.lease.setVoters(g.view.Load(), g.raft.Status().Config.Voters)

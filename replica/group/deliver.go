@@ -66,11 +66,11 @@ func (g *Group) PeerLost(node uint64, gone bool) {
 	// it.
 	g.post(event{call: func() {
 		g.raft.ReportSnapshot(node, raft.SnapshotFailure)
-		l := &g.member(node).leadership
+		l := &g.members.get(node).leadership
 		l.forgetCopies()
 		l.unanswered = unansweredAppend{}
 		if g.Leads() {
-			g.findExcluded(g.opt.Clock())
+			g.witnessTracker.findExcluded(g.opt.Clock())
 			for _, id := range g.witnessTracker.witnesses {
 				// The witness's response tells whether the node is down or only the link
 				// (split.go).

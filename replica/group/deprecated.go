@@ -82,7 +82,7 @@ func (g *Group) Yield(fit func(node uint64) bool) {
 //
 // Deprecated: See Yield.
 func (g *Group) Fast(id uint64) bool {
-	l, reachesFewer := &g.member(id).leadership, g.links.reported[id].cost/lead.VoterCost > g.links.cost(id)/lead.VoterCost
+	l, reachesFewer := &g.members.get(id).leadership, g.links.reported[id].cost/lead.VoterCost > g.links.cost(id)/lead.VoterCost
 	return l.logReported && !l.slowLog && !isLinkFaulty(g.host, id) && (!reachesFewer || g.opt.DiskHealth.IsStalled())
 }
 

@@ -27,7 +27,7 @@ var ErrOtherHistory = errors.New("it holds other writes than the primary does, a
 // attachPrevChecksum adds the index and checksum of the newest preceding entry with data to an append. It
 // does so until the recipient's log has been compared with this member's.
 func (g *Group) attachPrevChecksum(m *raftpb.Message) {
-	if g.member(m.GetTo()).leadership.answered || m.GetIndex() > g.durable {
+	if g.members.get(m.GetTo()).leadership.answered || m.GetIndex() > g.durable {
 		return
 	}
 	if index, crc := g.store.Sum(m.GetIndex()); index > 0 {

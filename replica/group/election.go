@@ -263,7 +263,7 @@ func (g *Group) tickElection(now time.Duration) {
 	if c.gone == 0 {
 		g.stepHeldVotes()
 	}
-	if leader := g.Leader(); leader != 0 && now-g.member(leader).heardAt >= g.election && g.onlyCandidate(leader) {
+	if leader := g.Leader(); leader != 0 && now-g.members.get(leader).heardAt >= g.election && g.onlyCandidate(leader) {
 		g.askForVotes()
 	}
 	if g.raft.BasicStatus().RaftState != raft.StateCandidate || !c.waits(g.ticks.Load()) {

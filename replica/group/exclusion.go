@@ -1,6 +1,7 @@
 package group
 
 import (
+	"log/slog"
 	"slices"
 	"time"
 
@@ -25,9 +26,24 @@ import (
 // reveals a failure of the witness's disk before the witness is needed.
 const markEvery = 10 * time.Second
 
-// witnessTracker is the leader's state about its witnesses during one leadership. Only the owner of
-// the Raft loop may access it.
+// witnessTracker decides which followers are excluded, and whether this leader yields in a split (split.go). Only the
+// owner of the Raft loop may access it.
 type witnessTracker struct {
+	self                uint64
+	election, heartbeat time.Duration
+	host                Host
+	net                 Network
+	log                 *slog.Logger  // nil for the cluster's own state
+	raft                *raft.RawNode // only read
+	members             memberTable
+	links               *linkWatch
+
+	reaches NodeSet // the nodes that the witness last reported it can reach
+	witnessState
+}
+
+// witnessState lasts for one leadership.
+type witnessState struct {
 	witnesses []uint64               // the members that are witnesses, as of the last tick
 	lags      map[uint64]followerLag // the lag of each follower with data
 
@@ -48,8 +64,8 @@ type followerLag struct {
 	outSince time.Duration
 }
 
-func newWitnessTracker() witnessTracker {
-	return witnessTracker{lags: map[uint64]followerLag{}, taken: map[uint64]uint64{}}
+func (k *witnessTracker) reset() {
+	k.witnessState = witnessState{lags: map[uint64]followerLag{}, taken: map[uint64]uint64{}}
 }
 
 // troubled reports whether the witness position needs attention between ticks. That is so while a
@@ -63,24 +79,11 @@ func (k *witnessTracker) troubled() bool {
 	return len(k.witnesses) > 0 && (k.mark.Open || k.mark.Number == 0)
 }
 
-// alive reports whether a member is connected and was heard from within an election timeout.
-func (g *Group) alive(id uint64, now time.Duration) bool {
-	return g.member(id).heardWithin(g.election, now) && g.net.Connected(id)
-}
-
-// progress returns the replication progress of all members. It is valid only on the leader.
-func (g *Group) progress() map[uint64]tracker.Progress {
-	all := map[uint64]tracker.Progress{}
-	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { all[id] = pr })
-	return all
-}
-
 // findExcluded decides which followers with data are excluded.
-func (g *Group) findExcluded(now time.Duration) {
-	k := &g.witnessTracker
+func (k *witnessTracker) findExcluded(now time.Duration) {
 	k.witnesses = k.witnesses[:0]
-	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, _ tracker.Progress) {
-		if g.host.IsWitness(id) {
+	k.raft.WithProgress(func(id uint64, _ raft.ProgressType, _ tracker.Progress) {
+		if k.host.IsWitness(id) {
 			k.witnesses = append(k.witnesses, id)
 		}
 	})
@@ -89,21 +92,21 @@ func (g *Group) findExcluded(now time.Duration) {
 		clear(before)
 		return
 	}
-	all := g.progress()
+	all := progressOf(k.raft)
 	k.lags = map[uint64]followerLag{}
 	for id, pr := range all {
-		if id == g.self || slices.Contains(k.witnesses, id) {
+		if id == k.self || slices.Contains(k.witnesses, id) {
 			continue
 		}
 		p := before[id]
 		if took := now - p.since; pr.Match >= p.due {
-			swift := took <= lagTicks*g.opt.Heartbeat && pr.State == tracker.StateReplicate
-			p = followerLag{due: all[g.self].Match, since: now, out: p.out && !swift}
-		} else if took >= g.election-g.opt.Heartbeat {
+			swift := took <= lagTicks*k.heartbeat && pr.State == tracker.StateReplicate
+			p = followerLag{due: all[k.self].Match, since: now, out: p.out && !swift}
+		} else if took >= k.election-k.heartbeat {
 			// The limit is one tick short, because the entry may have arrived a tick before since.
 			p.out = true
 		}
-		p.out = p.out || !g.alive(id, now)
+		p.out = p.out || !k.members.isAlive(id, k.net, k.election, now)
 		if p.outSince = now; before[id].out {
 			p.outSince = before[id].outSince
 		}
@@ -119,7 +122,7 @@ func (g *Group) updateWitnessPosition(now time.Duration) {
 	if len(k.witnesses) == 0 || st.RaftState != raft.StateLeader || st.GetTerm() != v.Term {
 		return
 	}
-	all := g.progress()
+	all := progressOf(g.raft)
 	held := all[g.self].Match // the index that all voters in service have, including this one
 	serves := map[uint64]bool{}
 	for id, pr := range all {
@@ -128,48 +131,47 @@ func (g *Group) updateWitnessPosition(now time.Duration) {
 		}
 	}
 	waits := held > st.GetCommit() && held >= v.readyAt
-	open := g.lease.voters.VoteResult(serves) != quorum.VoteWon && (k.mark.Open || waits && g.mayOpenMark(now))
+	open := g.lease.voters.VoteResult(serves) != quorum.VoteWon && (k.mark.Open || waits && k.mayOpenMark(now))
 	first := k.mark.Number == 0
 	switch {
 	case open != k.mark.Open || first && st.GetCommit() >= v.readyAt:
 		g.switchWitnessPosition(open, now)
 	case !first && now/markEvery != k.made/markEvery:
 		// All groups renew on the same tick, so that the witness needs only one write.
-		g.makeMark(open, now)
+		k.makeMark(g.view.Load(), g.earlyApply.committed, open, now)
 	}
 	for _, id := range k.witnesses {
 		// Stop acknowledging for a witness that has gone silent. Raft takes the acknowledgement as
 		// a sign of life, and a leader that is cut off must step down.
 		if open && k.taken[id] >= k.turned && held > all[id].Match && g.alive(id, now) {
-			g.noteAlone(true)
+			k.noteAlone(true)
 			g.answerFor(id, held)
 		}
 	}
 }
 
 // noteAlone logs when a witness starts or stops counting in place of a replica.
-func (g *Group) noteAlone(alone bool) {
+func (k *witnessTracker) noteAlone(alone bool) {
 	switch {
-	case g.Volume == nil || alone == g.witnessTracker.alone:
+	case k.log == nil || alone == k.alone:
 	case alone:
-		g.Log.Warn("a replica is excluded with the witness's consent: writes are stored on this node's disk only", "event", "one-copy")
+		k.log.Warn("a replica is excluded with the witness's consent: writes are stored on this node's disk only", "event", "one-copy")
 	default:
-		g.Log.Info("writes are on two disks again", "event", "two-copies")
+		k.log.Info("writes are on two disks again", "event", "two-copies")
 	}
-	g.witnessTracker.alone = alone
+	k.alone = alone
 }
 
-func (g *Group) makeMark(open bool, now time.Duration) {
-	k, v := &g.witnessTracker, g.view.Load()
-	k.mark = WitnessPosition{Term: v.Term, Number: k.mark.Number + 1, Index: max(v.readyAt, g.earlyApply.committed, k.counted), Primary: g.self, Open: open}
+func (k *witnessTracker) makeMark(v *View, committed uint64, open bool, now time.Duration) {
+	k.mark = WitnessPosition{Term: v.Term, Number: k.mark.Number + 1, Index: max(v.readyAt, committed, k.counted), Primary: k.self, Open: open}
 	k.made = now
 }
 
 // switchWitnessPosition opens or closes the witness position and sends it to the witnesses immediately.
 func (g *Group) switchWitnessPosition(open bool, now time.Duration) {
 	k := &g.witnessTracker
-	g.noteAlone(false)
-	g.makeMark(open, now)
+	k.noteAlone(false)
+	k.makeMark(g.view.Load(), g.earlyApply.committed, open, now)
 	k.turned = k.mark.Number
 	for _, id := range k.witnesses {
 		g.beat(id)
@@ -195,12 +197,11 @@ func (g *Group) answerFor(witness, index uint64) {
 // readyForFailover reports whether a member could play its part in a failover if this leader were lost now,
 // as far as witness positions decide that. A witness must have persisted the position. A member
 // with data must be one that the position admits as a candidate.
-func (g *Group) readyForFailover(id, match uint64, now time.Duration) bool {
-	k := &g.witnessTracker
+func (k *witnessTracker) readyForFailover(id, match uint64, now time.Duration) bool {
 	switch {
-	case g.host.IsWitness(id):
-		return k.mark.Number > 0 && k.taken[id] >= max(k.turned, k.mark.Number-1) && g.alive(id, now)
-	case id == g.self || len(k.witnesses) == 0:
+	case k.host.IsWitness(id):
+		return k.mark.Number > 0 && k.taken[id] >= max(k.turned, k.mark.Number-1) && k.members.isAlive(id, k.net, k.election, now)
+	case id == k.self || len(k.witnesses) == 0:
 		return true
 	}
 	return k.mark.Number > 0 && k.mark.admits(id, k.mark.Term, match) && !k.lags[id].out

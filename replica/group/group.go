@@ -146,13 +146,11 @@ type Group struct {
 	stateLoss      stateLoss
 	lostTail       *tailRecovery // nil unless the log has lost its tail (losttail.go)
 	divergence     divergence
-	members        map[uint64]*member // by node; see Group.member
+	members        memberTable
 	witnessTracker witnessTracker
 	links          linkWatch
 	commitWait     commitWait
 	placement      placement
-
-	witnessReaches NodeSet // the nodes that the witness last reported it can reach
 
 	applyPlace        applyPlace // accessed only by the node's tick
 	activations       activations
@@ -162,7 +160,6 @@ type Group struct {
 	readBuffers       sync.Pool // of *[]byte, for queryOwnDisk
 
 	view           atomic.Pointer[View]
-	entered        atomic.Pointer[promotedVoters]
 	voters         atomic.Pointer[quorum.Voters] // see Voters
 	electionWait   atomic.Pointer[ElectionWait]
 	ticks          atomic.Uint64 // ticks handled; see Steps
@@ -279,7 +276,7 @@ func Open(c Config) (*Group, error) {
 		Log:                opt.Log.With("group", name),
 		outbox:             map[uint64][]transport.Message{},
 		commits:            map[uint64]*raftpb.Message{},
-		members:            map[uint64]*member{},
+		members:            memberTable{},
 		stateLoss:          stateLoss{loss: host.Loss()},
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries, isCommitted: g.isCommitted}
@@ -376,7 +373,7 @@ func Open(c Config) (*Group, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start raft of %s: %w", name, err)
 	}
-	g.raft = rn
+	g.raft, g.witnessTracker.raft = rn, rn
 	g.publishVoters()
 	hs := g.store.HardState()
 	g.term, g.vote = hs.GetTerm(), hs.GetVote()
@@ -412,6 +409,11 @@ func (g *Group) createRules(c Config) {
 	g.pacer.reset(0, opt)
 	g.forwarder = forwarder{group: g.ID, net: g.net, host: g.host, store: opt.Copies, clock: opt.Clock, log: g.Log}
 	g.links = linkWatch{self: g.self, host: g.host, election: opt.Election, voters: g.Voters, reported: map[uint64]reportedCost{}}
+	g.witnessTracker = witnessTracker{self: g.self, election: opt.Election, heartbeat: opt.Heartbeat, host: g.host, net: g.net,
+		members: g.members, links: &g.links}
+	if g.Volume != nil {
+		g.witnessTracker.log = g.Log
+	}
 	if g.placement.slowness = c.Slowness; c.Slowness == nil {
 		g.placement.slowness = func(uint64) lead.Reason { return 0 }
 	}

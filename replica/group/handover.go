@@ -103,7 +103,7 @@ func (g *Group) regainLease(now time.Duration) {
 	}
 	ready := map[uint64]bool{}
 	for id := range g.lease.voters.IDs() {
-		ready[id] = id == g.self || g.alive(id, now) && !g.member(id).leadership.slowLog && !isLinkFaulty(g.host, id)
+		ready[id] = id == g.self || g.alive(id, now) && !g.members.get(id).leadership.slowLog && !isLinkFaulty(g.host, id)
 	}
 	if g.lease.voters.VoteResult(ready) == quorum.VoteWon {
 		g.Log.Info("a hand-over has failed, and this node stands for election again", "event", "primary-reelected")
@@ -134,7 +134,7 @@ func (g *Group) cannotLead(id uint64, own lead.Member, others []lead.Member) err
 	if id == 0 || id == g.self {
 		return nil
 	}
-	pr, member := g.progress()[id]
+	pr, member := progressOf(g.raft)[id]
 	follows := pr.State == tracker.StateReplicate
 	switch {
 	case !g.net.Connected(id):

@@ -22,6 +22,8 @@ type commitHistory struct {
 	// past is the commit index of lagTicks ago. For that long after this member has started or
 	// has become the leader, it is the commit index of that moment.
 	past atomic.Uint64
+
+	entered atomic.Pointer[promotedVoters]
 }
 
 // begin resets the history to the given commit index.
@@ -45,26 +47,26 @@ type promotedVoters struct {
 	ids   []uint64
 }
 
-// noteEntered records the members that became voters with the entry at index. before is the
-// previous set of voters. Raft loop owner only.
-func (g *Group) noteEntered(before map[uint64]struct{}, index uint64) {
+// noteEntered records the members that became voters with the entry at index. before and after
+// are the sets of voters. Raft loop owner only.
+func (m *commitHistory) noteEntered(before, after map[uint64]struct{}, index uint64) {
 	var ids []uint64
-	for id := range g.raft.Status().Config.Voters.IDs() {
+	for id := range after {
 		if _, had := before[id]; !had {
 			ids = append(ids, id)
 		}
 	}
 	if len(ids) > 0 {
-		g.entered.Store(&promotedVoters{index, ids})
+		m.entered.Store(&promotedVoters{index, ids})
 	}
 }
 
 // isCommittedVoter reports whether a member is a voter and its promotion was committed long enough
 // ago for the other members to know of it. Members act only on the configuration that they know to
 // be committed. Until then, the new voter cannot take the place of another member.
-func (g *Group) isCommittedVoter(id uint64, learner bool) bool {
-	e := g.entered.Load()
-	return !learner && (e == nil || e.index <= g.marks.past.Load() || !slices.Contains(e.ids, id))
+func (m *commitHistory) isCommittedVoter(id uint64, learner bool) bool {
+	e := m.entered.Load()
+	return !learner && (e == nil || e.index <= m.past.Load() || !slices.Contains(e.ids, id))
 }
 
 // upToDate reports whether a follower that has synced its log up to match counts as UpToDate.

@@ -142,7 +142,7 @@ func (g *Group) PeerLostState(node, loss uint64) (term uint64, needed, handOver 
 	g.post(event{closing: done, call: func() {
 		defer close(done)
 		st := g.raft.Status()
-		if m := g.member(node); m.loss.id != loss {
+		if m := g.members.get(node); m.loss.id != loss {
 			m.loss = peerLoss{loss, st.GetTerm()}
 		}
 		votes := map[uint64]bool{}
@@ -182,7 +182,7 @@ func (g *Group) BeginTerm(ctx context.Context) {
 // hasLostState reports whether node may have lost state that it acknowledged in the current term.
 // Raft loop owner only.
 func (g *Group) hasLostState(node uint64) bool {
-	k := g.member(node).loss
+	k := g.members.get(node).loss
 	return k.id != 0 && k.term >= g.view.Load().Term
 }
 

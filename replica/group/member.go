@@ -3,6 +3,9 @@ package group
 import (
 	"time"
 
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
 	"trinas/replica/internal/backlog"
 	"trinas/replica/internal/lead"
 )
@@ -49,13 +52,16 @@ type memberLeadership struct {
 	snapshotPending bool
 }
 
-// member returns the record of a node, and creates it at the first use. A record outlasts the node's
-// membership, so g.members does not say who belongs to the group. Raft loop owner only.
-func (g *Group) member(id uint64) *member {
-	m := g.members[id]
+// memberTable has the records by node.
+type memberTable map[uint64]*member
+
+// get returns the record of a node, and creates it at the first use. A record outlasts the node's
+// membership, so the table does not say who belongs to the group. Raft loop owner only.
+func (t memberTable) get(id uint64) *member {
+	m := t[id]
 	if m == nil {
 		m = &member{}
-		g.members[id] = m
+		t[id] = m
 	}
 	return m
 }
@@ -65,4 +71,20 @@ func (m *member) noteHeard(at time.Duration) { m.heardAt, m.everHeard = at, true
 // heardWithin reports whether the member was heard from less than limit ago.
 func (m *member) heardWithin(limit, now time.Duration) bool {
 	return m.everHeard && now-m.heardAt < limit
+}
+
+// isAlive reports whether a member is connected and was heard from within an election timeout.
+func (t memberTable) isAlive(id uint64, net Network, election, now time.Duration) bool {
+	return t.get(id).heardWithin(election, now) && net.Connected(id)
+}
+
+// progressOf returns the replication progress of all members. It is valid only on the leader.
+func progressOf(node *raft.RawNode) map[uint64]tracker.Progress {
+	all := map[uint64]tracker.Progress{}
+	node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { all[id] = pr })
+	return all
+}
+
+func (g *Group) alive(id uint64, now time.Duration) bool {
+	return g.members.isAlive(id, g.net, g.election, now)
 }

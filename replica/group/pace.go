@@ -91,7 +91,7 @@ func (g *Group) paceWrites(now time.Duration) {
 			reports, nodes = append(reports, g.ownBacklog()), append(nodes, id)
 			return
 		}
-		m, alive, witness := g.member(id), g.alive(id, now), g.host.IsWitness(id)
+		m, alive, witness := g.members.get(id), g.alive(id, now), g.host.IsWitness(id)
 		l := &m.leadership
 		if !pr.IsLearner && l.logReported && alive && (pr.State == tracker.StateReplicate || witness) {
 			reports, nodes = append(reports, l.backlog), append(nodes, id)

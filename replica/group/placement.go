@@ -48,7 +48,7 @@ func (g *Group) describeMembers(now time.Duration) (own lead.Member, others []le
 		if id == g.self || pr.IsLearner || g.host.IsWitness(id) || pr.State != tracker.StateReplicate || !g.net.Connected(id) || g.hasLostState(id) {
 			return
 		}
-		l := &g.member(id).leadership
+		l := &g.members.get(id).leadership
 		m := lead.Member{ID: id, Stalled: l.diskStalled, Links: g.links.costOf(id, now), Space: g.space.lackOf(g.space.reported[id]),
 			Slow: g.placement.slowness(id), HasGuests: id == g.senders.mainUser(),
 			Release: l.release, Synced: pr.Match, ApplyLags: l.applyLags, Load: g.host.Burden(id),
@@ -68,7 +68,7 @@ func (g *Group) describeMembers(now time.Duration) (own lead.Member, others []le
 func (g *Group) placeLeader(now time.Duration) {
 	committed := g.earlyApply.committed
 	g.commitWait.tick(g.durable, committed, now)
-	if reason := g.links.tick(now, g.losesSplit(now), g.commitWait.beganBy(now-g.election, committed)); reason != "" {
+	if reason := g.links.tick(now, g.witnessTracker.losesSplit(now), g.commitWait.beganBy(now-g.election, committed)); reason != "" {
 		g.Log.Warn("this node steps down as primary", "event", "primary-steps-down", "reason", reason)
 		g.links.abstain(now)
 		g.endTerm(now)

@@ -56,7 +56,7 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 		if pr := st.Progress[id]; pr.State != tracker.StateReplicate || pr.Match+caughtUpEntries < st.GetCommit() {
 			return id, false
 		}
-		if g.host.IsWitness(id) && !g.readyForFailover(id, 0, g.opt.Clock()) {
+		if g.host.IsWitness(id) && !g.witnessTracker.readyForFailover(id, 0, g.opt.Clock()) {
 			return id, false
 		}
 	}

@@ -263,7 +263,7 @@ const snapshotQuiet = 5 * time.Second
 func (g *Group) resendSnapshots(now time.Duration) {
 	var lost []uint64
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		m := &g.member(id).leadership
+		m := &g.members.get(id).leadership
 		m.resyncing = pr.State == tracker.StateProbe && g.source.askedWithin(id, now, 2*followEvery)
 		switch {
 		case pr.State != tracker.StateSnapshot:

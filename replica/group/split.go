@@ -30,29 +30,28 @@ func (s NodeSet) has(node uint64) bool { return s.With(node) == s }
 const splitElections = 10
 
 // losesSplit reports whether this leader should leave the group to the only other data member.
-func (g *Group) losesSplit(now time.Duration) bool {
-	k := &g.witnessTracker
-	if len(k.witnesses) != 1 || len(k.lags) != 1 || k.mark.Open || now < g.links.stayUntil {
+func (k *witnessTracker) losesSplit(now time.Duration) bool {
+	if len(k.witnesses) != 1 || len(k.lags) != 1 || k.mark.Open || now < k.links.stayUntil {
 		return false
 	}
 	witness := k.witnesses[0]
 	for other, p := range k.lags {
 		// atFault: if the link to other is bad too, then both of this node's links are bad.
-		atFault := isLinkFaulty(g.host, witness) || !g.witnessReaches.has(g.self)
-		if !g.witnessReaches.has(other) || !atFault && !g.host.WinsSplit(other) {
+		atFault := isLinkFaulty(k.host, witness) || !k.reaches.has(k.self)
+		if !k.reaches.has(other) || !atFault && !k.host.WinsSplit(other) {
 			return false
 		}
 		// A member can also be excluded for a slow disk. In that case large probes still pass.
-		verified := g.host.LinkVerified(other)
-		cut := !g.net.Connected(other) || now-verified > 5*g.election/2 || p.out && verified < p.outSince-g.election/2 ||
-			atFault && isLinkFaulty(g.host, other)
-		if !cut || now-verified > splitElections*g.election {
+		verified := k.host.LinkVerified(other)
+		cut := !k.net.Connected(other) || now-verified > 5*k.election/2 || p.out && verified < p.outSince-k.election/2 ||
+			atFault && isLinkFaulty(k.host, other)
+		if !cut || now-verified > splitElections*k.election {
 			return false
 		}
-		if g.member(witness).heardAt < verified-g.election {
+		if k.members.get(witness).heardAt < verified-k.election {
 			return false // the witness fell silent first, so its list is older than the fault
 		}
-		pr := g.progress()[other]
+		pr := progressOf(k.raft)[other]
 		return !pr.IsLearner && (k.mark.Number == 0 || k.mark.admits(other, k.mark.Term, pr.Match))
 	}
 	return false
@@ -61,10 +60,10 @@ func (g *Group) losesSplit(now time.Duration) bool {
 // mayOpenMark reports whether this leader may open the witness position, and so begin to commit
 // without the other data members. An open position keeps them from being elected. A leader that
 // does not hear the witness could not use it, and therefore must not send it.
-func (g *Group) mayOpenMark(now time.Duration) bool {
-	for _, id := range g.witnessTracker.witnesses {
-		if g.member(id).heardWithin(g.election/2, now) {
-			return !g.losesSplit(now)
+func (k *witnessTracker) mayOpenMark(now time.Duration) bool {
+	for _, id := range k.witnesses {
+		if k.members.get(id).heardWithin(k.election/2, now) {
+			return !k.losesSplit(now)
 		}
 	}
 	return false

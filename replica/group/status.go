@@ -80,13 +80,13 @@ func (g *Group) status() Status {
 	for id, pr := range st.Progress {
 		follows := pr.State == tracker.StateReplicate
 		p := Progress{Synced: pr.Match, Silent: !pr.RecentActive && !follows, Lag: g.appended.lag(pr.Match, g.logNow(now)),
-			UpToDate: g.isCommittedVoter(id, pr.IsLearner) && g.readyForFailover(id, pr.Match, now)}
+			UpToDate: g.marks.isCommittedVoter(id, pr.IsLearner) && g.witnessTracker.readyForFailover(id, pr.Match, now)}
 		if g.host.IsWitness(id) {
 			p.Silent = !g.alive(id, now)
 		} else {
 			// Check the heartbeats too: a frozen member keeps its connections, and does not lag
 			// while there are no writes.
-			m := g.member(id)
+			m := g.members.get(id)
 			p.Stalled = id != g.self && m.leadership.diskStalled
 			p.Silent = p.Silent || id != g.self && m.everHeard && now-m.heardAt >= 2*g.election
 			p.UpToDate = p.UpToDate && follows && g.upToDate(pr.Match, st.GetCommit())

@@ -20,7 +20,7 @@ func (g *Group) step(e *event) {
 		return
 	}
 	if IsTimed(m) || IsVote(m) {
-		g.member(from).noteHeard(g.when(e))
+		g.members.get(from).noteHeard(g.when(e))
 	}
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
@@ -37,7 +37,7 @@ func (g *Group) step(e *event) {
 			return
 		}
 	case raftpb.MsgAppResp:
-		sender := g.member(from)
+		sender := g.members.get(from)
 		sender.leadership.resyncing, sender.leadership.unanswered = false, unansweredAppend{}
 		if !m.GetReject() && m.GetTerm() == g.term {
 			sender.leadership.answered = true
@@ -51,7 +51,7 @@ func (g *Group) step(e *event) {
 			g.retrySplitVote(from)
 		}
 		if g.host.IsWitness(from) {
-			g.witnessReaches = reachedNodesIn(m)
+			g.witnessTracker.reaches = reachedNodesIn(m)
 		}
 	case raftpb.MsgTimeoutNow:
 		g.placement.incoming, g.placement.incomingTerm = handoverIn(m), m.GetTerm()+1
@@ -67,10 +67,10 @@ func (g *Group) step(e *event) {
 			g.lease.answered(from, e.round, now)
 			g.lease.renew(v, now)
 			g.space.note(from, e.freeSpace)
-			sender := g.member(from)
+			sender := g.members.get(from)
 			sender.leadership.slowLog, sender.leadership.logReported = e.slow, true
 			if g.host.IsWitness(from) {
-				g.witnessReaches = reachedNodesIn(m)
+				g.witnessTracker.reaches = reachedNodesIn(m)
 				g.hearWitness(m)
 			} else {
 				cost, known := linkCostIn(m)
@@ -153,7 +153,7 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		}
 		g.appended.note(g.logNow(now))
 		g.resendSnapshots(now)
-		g.findExcluded(now)
+		g.witnessTracker.findExcluded(now)
 		g.updateWitnessPosition(now)
 		g.sendCommits()
 		g.placeLeader(now)
@@ -320,7 +320,7 @@ func (g *Group) send(m *raftpb.Message) {
 	out := transport.Message{Group: g.ID, Raft: m, Prompt: g.inline}
 	switch m.GetType() {
 	case raftpb.MsgApp:
-		if g.member(to).leadership.resyncing {
+		if g.members.get(to).leadership.resyncing {
 			return // Raft would repeat it with every heartbeat
 		}
 		g.attachPrevChecksum(m)
@@ -328,7 +328,7 @@ func (g *Group) send(m *raftpb.Message) {
 			g.commits[to] = m // the next append or the next tick sends the commit index
 			return
 		}
-		l := &g.member(to).leadership
+		l := &g.members.get(to).leadership
 		if !l.unanswered.allows(m.GetEntries(), g.ticks.Load(), g.opt.Heartbeat) {
 			return
 		}
@@ -387,9 +387,9 @@ func (g *Group) noteView(rd *raft.Ready) {
 		return
 	}
 	v := newView(leader, term)
-	g.witnessTracker = newWitnessTracker()
+	g.witnessTracker.reset()
 	if leader != 0 {
-		g.member(leader).noteHeard(g.opt.Clock())
+		g.members.get(leader).noteHeard(g.opt.Clock())
 	}
 	if v.Leader == g.self {
 		v.readyAt = math.MaxUint64 // serve nothing unless the term's first entry is found
@@ -413,7 +413,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.marks.begin(g.earlyApply.committed)
 		g.appended.begin(g.logNow(g.opt.Clock()))
 		g.space.lead()
-		g.findExcluded(g.opt.Clock())
+		g.witnessTracker.findExcluded(g.opt.Clock())
 		g.paceWrites(g.opt.Clock())
 	}
 	if v.Leader == 0 && old.Leader != 0 {

@@ -97,17 +97,20 @@ func (s *spaceRules) update() {
 		}
 	}
 	s.majority.Store(uint64(all))
-	s.othersHaveSpace.Store(s.mayHaveAmpleMajority(answers))
-	if (all|own)&NoWrites == 0 && !s.awaitsHandOver() {
+	s.majorityMayFit.Store(s.mayHaveAmpleMajority(own))
+	if (all|own)&NoWrites == 0 && !s.mayPass() {
 		s.shortSince.Store(0)
 	}
 }
 
-// mayHaveAmpleMajority reports whether the other members with data are a majority, if those that lack space or do
-// not answer are left out.
-func (s *spaceRules) mayHaveAmpleMajority(answers func(node uint64) bool) bool {
+// mayHaveAmpleMajority reports whether the members with data are a majority without those that are known to lack space.
+func (s *spaceRules) mayHaveAmpleMajority(own FreeSpace) bool {
 	return s.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 {
-		if r := s.reported[node]; node != s.self && !s.host.IsWitness(node) && answers(node) && (r == 0 || s.isAmple(r)) {
+		r := s.reported[node]
+		if node == s.self {
+			r = own
+		}
+		if !s.host.IsWitness(node) && (r == 0 || s.isAmple(r)) {
 			return 1
 		}
 		return 0

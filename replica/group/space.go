@@ -31,7 +31,7 @@ type spaceRules struct {
 	majorityDataBytes atomic.Uint64
 	// completeDataBytes is majorityDataBytes if each absent member had as much as the best one that answers.
 	completeDataBytes atomic.Uint64
-	othersHaveSpace   atomic.Bool // see mayHaveAmpleMajority
+	majorityMayFit    atomic.Bool // see mayHaveAmpleMajority
 	// shortSince is when an operation first met a shortage that writePatience bounds, or 0.
 	shortSince atomic.Int64
 }
@@ -107,7 +107,7 @@ func (s *spaceRules) own() FreeSpace {
 
 // A guest that receives ENOSPC is paused, so an operation waits while its shortage is likely to end.
 const (
-	// writePatience bounds a lack of space for overwrites, or on the leader alone. It often ends with the next
+	// writePatience bounds a lack of space for overwrites, and a shortage that mayPass. It often ends with the next
 	// checkpoint or leadership transfer.
 	writePatience = 5 * time.Second
 	// releasePatience bounds how long one operation waits for the trash and restore points to give way.
@@ -118,7 +118,7 @@ const (
 // for an operation.
 func (s *spaceRules) expectsSpace(until *time.Duration) bool {
 	now := max(s.clock(), 1)
-	if !s.takesWrites() || s.awaitsHandOver() {
+	if !s.takesWrites() || s.mayPass() {
 		s.shortSince.CompareAndSwap(0, int64(now))
 		if since := time.Duration(s.shortSince.Load()); since == 0 || now-since < writePatience {
 			return true
@@ -128,9 +128,9 @@ func (s *spaceRules) expectsSpace(until *time.Duration) bool {
 	return now < *until && s.spareOf(s.majorityDataBytes.Load()) <= largestWriteBytes && s.host.MayRelease()
 }
 
-// awaitsHandOver reports whether only this leader lacks space, as after a full node has won an election.
-func (s *spaceRules) awaitsHandOver() bool {
-	return s.othersHaveSpace.Load() && !s.isAmple(s.measured())
+// mayPass reports whether there is a shortage that a handover or the return of a member may end.
+func (s *spaceRules) mayPass() bool {
+	return s.majorityMayFit.Load() && (!s.isAmple(s.measured()) || !s.isAmple(FreeSpace(s.majority.Load())))
 }
 
 // largestWriteBytes is the most space that one write can take.

@@ -30,8 +30,8 @@ func newSpaceRules(own FreeSpace, told map[uint64]FreeSpace, lost map[uint64]boo
 	return s
 }
 
-// Goal: writes wait on a full leader if, and only if, the others may have the space.
-func TestSpace_AwaitsHandOver(t *testing.T) {
+// Goal: writes wait for a moment if, and only if, another majority may have the space.
+func TestSpace_MayPass(t *testing.T) {
 	const full, ample = HoldsBack, 500<<20 | HoldsBack
 	for _, c := range []struct {
 		what string
@@ -43,10 +43,11 @@ func TestSpace_AwaitsHandOver(t *testing.T) {
 		{"only the leader is full", full, map[uint64]FreeSpace{2: ample, 3: ample}, nil, true},
 		{"the others have not answered yet", full, nil, nil, true},
 		{"another is full too", full, map[uint64]FreeSpace{2: full, 3: ample}, nil, false},
-		{"another is lost", full, map[uint64]FreeSpace{2: ample}, map[uint64]bool{3: true}, false},
+		{"another is lost", full, map[uint64]FreeSpace{2: ample}, map[uint64]bool{3: true}, true},
+		{"one is full, and one restarts", ample, map[uint64]FreeSpace{2: full}, map[uint64]bool{3: true}, true},
 		{"none is full", ample, map[uint64]FreeSpace{2: ample, 3: ample}, nil, false},
 	} {
-		if got := newSpaceRules(c.own, c.told, c.lost, quorum.JointConfig{{1: {}, 2: {}, 3: {}}}).awaitsHandOver(); got != c.want {
+		if got := newSpaceRules(c.own, c.told, c.lost, quorum.JointConfig{{1: {}, 2: {}, 3: {}}}).mayPass(); got != c.want {
 			t.Errorf("%s: got %t", c.what, got)
 		}
 	}

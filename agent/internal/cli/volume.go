@@ -156,7 +156,7 @@ func (c *cli) volumePrimary() *cobra.Command {
 is resyncing is refused. One that is behind, or has a worse fault than the primary, is refused after
 15 seconds.
 
-You rarely need this. The primary moves automatically, in the order that trinas-network(7) lists, and
+You rarely need this. The primary moves automatically, in the order that trinas-network(7) lists.
 "trinas volume show" gives the reason. A NODE that you name stays the primary until a fault or a
 restart. Without NODE, the automatic choice resumes.`,
 		Example:           `  trinas volume primary vms n2`,

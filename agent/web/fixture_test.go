@@ -1,6 +1,7 @@
 package web
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -9,15 +10,19 @@ import (
 	"testing"
 	"time"
 
+	"trinas/agent/control"
 	"trinas/agent/internal/chromium"
+	"trinas/replica"
 	"trinas/test/need"
 )
 
 type object = map[string]any
 
-// fakeAPI answers with fixed JSON, by path, and counts the requests. It covers states that real
+// fakeAPI answers with fixed values of the control API's types, by path, and counts the requests. It covers states that real
 // agents reach only after days. agent/internal/cli tests the page with real agents.
 type fakeAPI struct {
+	t *testing.T
+
 	mu       sync.Mutex
 	answers  map[string]any // a path without an answer fails
 	requests map[string]int
@@ -25,14 +30,43 @@ type fakeAPI struct {
 
 func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.requests[r.URL.Path]++
 	answer := f.answers[r.URL.Path]
-	if answer == nil {
+	f.mu.Unlock()
+	switch answer.(type) { // writes may fail, because the browser may be gone
+	case nil:
 		w.WriteHeader(http.StatusServiceUnavailable)
-		answer = object{"error": "the agent is busy", "hint": "try again"}
+		_ = json.NewEncoder(w).Encode(object{"error": "the agent is busy", "hint": "try again"})
+	case stalledBody:
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	default:
+		_ = json.NewEncoder(w).Encode(f.typed(r.URL.Path, answer))
 	}
-	_ = json.NewEncoder(w).Encode(answer) // the browser may be gone
+}
+
+// stalledBody is an answer of which only the header arrives.
+type stalledBody struct{}
+
+// typed converts an answer to the type that an agent sends for path. The test fails if the answer has a
+// field that the type lacks, or a value of another kind.
+func (f *fakeAPI) typed(path string, answer any) any {
+	reply := map[string]any{
+		"/v1/status": new(control.Status), "/v1/load": new(control.Load), "/v1/events": new(control.Events),
+		"/v1/top": new(control.Top), "/v1/space": new(control.Space), "/v1/protection": new(control.Protection),
+		"/v1/trash": new([]control.TrashedDisk), "/v1/mirrors": new(control.Mirrors),
+		"/v1/volumes/vms/snapshots": new([]replica.Snapshot),
+	}[path]
+	raw, err := json.Marshal(answer)
+	if err == nil {
+		decoder := json.NewDecoder(bytes.NewReader(raw))
+		decoder.DisallowUnknownFields()
+		err = decoder.Decode(reply)
+	}
+	if err != nil {
+		f.t.Errorf("no agent gives this answer for %s: %v", path, err)
+	}
+	return reply
 }
 
 // set replaces an answer, and returns the previous one.
@@ -53,7 +87,7 @@ func (f *fakeAPI) count(path string) int {
 func openPage(t *testing.T, answers map[string]any) (*chromium.Tab, *fakeAPI, *Server) {
 	t.Helper()
 	need.LongRun(t) // starts a browser
-	api := &fakeAPI{answers: answers, requests: map[string]int{}}
+	api := &fakeAPI{t: t, answers: answers, requests: map[string]int{}}
 	s, address, _ := serveAPI(t, api)
 	tab := chromium.Start(t)
 	tab.Open(address + "/login#" + s.Token())
@@ -122,15 +156,14 @@ func largeCluster() map[string]any {
 		"/v1/status": object{"agent": object{"state": "running"}, "cluster": object{"name": "office"}, "node": nodes[0], "nodes": nodes,
 			"volumes": []object{volume}, "margin": object{"may_fail": 0, "reason": "n3 has failed"},
 			"health": object{"verdict": "CRITICAL", "problems": []object{{"severity": "CRITICAL", "text": "guests on n2 wait", "next": "start n3"}}}},
-		"/v1/top": object{"interval_sec": 3, "total": guestIO(0, "", "", 45149, 2990, 16), "guests": io,
+		"/v1/top": object{"interval_sec": 3, "total": object{"reads_per_sec": 45149, "writes_per_sec": 2990, "waiting_requests": 16}, "guests": io,
 			"incomplete": []object{{"node": "n3", "reason": "n3 runs an older version"}},
 			"history":    hourOf(0, "reads_per_sec", "writes_per_sec", "read_bytes_per_sec", "write_bytes_per_sec", "read_ms", "write_ms")},
 		"/v1/space": object{"volumes": []object{{"volume": "vms", "served": true, "provisioned_bytes": 32000 << 30, "trash_bytes": 7 << 30, "guests": guests,
 			"growth": object{"bytes_per_day": 8 << 30, "days_until_full": 12.5}}}},
 		"/v1/protection": object{"volumes": []object{{"volume": "vms", "guests": []object{
-			{"guest": "100", "name": "db", "point_count": 31, "last_test": object{"result": "passed", "time": time.Now().Add(-50 * time.Hour)}, "newest_point": time.Now().Add(-20 * time.Minute),
-				"schedule": object{"every_sec": 3600, "keep": "hourly=24,daily=7"}, "volumes": []string{"vms", "bulk"},
-				"points": []object{{"id": "point=100-20261229T103217Z-3887efb1-2v-manual", "time": time.Now(), "manual": true, "expires": time.Now()}}},
+			{"guest": "100", "name": "db", "point_count": 31, "last_test": object{"result": "passed", "time": time.Now().Add(-50 * time.Hour)}, "newest_point": time.Now().Add(-20 * time.Hour),
+				"schedule": object{"every_sec": 3600, "keep": "hourly=24,daily=7"}, "volumes": []string{"vms", "bulk"}},
 			{"guest": "101", "point_count": 0, "unprotected": "its disk scsi1 is not in this volume", "schedule": object{"every_sec": 3600, "keep": "last=1"}},
 			{"guest": "102", "point_count": 5, "newest_point": time.Now().Add(time.Hour)},
 		}}}},
@@ -140,7 +173,7 @@ func largeCluster() map[string]any {
 			{"volume": "bulk", "id": "trash=7", "guest": "100", "path": "images/100/vm-100-disk-1.raw", "removed": time.Now(), "expires": time.Now(), "data_bytes": 0},
 		},
 		"/v1/mirrors": object{"mirrors": []object{}, "offers": []object{{"name": "far", "guests": []object{
-			{"guest": "100", "name": "db", "state": "current", "copies": 21, "as_of": time.Now().Add(-3 * time.Minute)},
+			{"guest": "100", "name": "db", "state": "current", "copies": 21, "as_of": time.Now().Add(-3 * time.Hour)},
 			{"guest": "101", "state": "overdue", "copies": 0, "error": "it is locked while its disks change"},
 			{"guest": "102", "state": "overdue", "copies": 7, "reused": true, "former_name": "oldshop"},
 		}}}},

@@ -20,10 +20,8 @@ func TestPage_LargeCluster(t *testing.T) {
 		"2 layers and 64 MiB left", "The merge is waiting: the volume is out of space")
 	tab.Expect("#volumes", "7.0 GiB", "pool hdd", "Move of n1 to pool ssd 50% of 2.0 GiB", "is waiting: n2 is behind")
 	tab.Expect("#nodes", "Pool hdd 25% of 8.0 TiB", "Pool usb is unavailable: it is not mounted")
-	tab.Expect("#mirrors", "100 db", "at far", "3 min", "7 unknown", "removed guest oldshop", "Current", "Overdue", "it is locked while its disks change")
-	tab.Expect("#points", "100 db", "20 min ago", "5 unknown", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
-	tab.Click("#point-table tbody tr:nth-child(2) button")
-	tab.Expect("#guest-points", "Points of guest 100", "manual", "trinas restore 100 --at point=100-20261229T103217Z-3887efb1-2v-manual")
+	tab.Expect("#mirrors", "100 db", "at far", "3 hours", "7 unknown", "removed guest oldshop", "Current", "Overdue", "it is locked while its disks change")
+	tab.Expect("#points", "100 db", "20 hours ago", "5 unknown", "Protected", "Unprotected", "its disk scsi1 is not in this volume")
 	tab.Expect("#trash", "103 shop", "trinas restore 103 --volume vms --at trash=368", "trinas trash restore bulk trash=7")
 	tab.Expect("#nodes", "90% of 1.3 TiB", "Preferred link 198.51.100.2:7370: down", "last reported 15 min ago", "n3 –")
 	tab.Expect("#guests", "n3 runs an older version", "1 to 8 of 300", "read 45,149 write 2,990")
@@ -33,7 +31,7 @@ func TestPage_LargeCluster(t *testing.T) {
 	expectValue(t, tab, `getComputedStyle(document.querySelector("#verdict .loud")).backgroundColor`, "rgb(245, 179, 43)")
 
 	checkTables(tab)
-	expectValue(t, tab, `document.querySelectorAll("tbody tr").length < 50`, "true")
+	expectValue(t, tab, `document.querySelectorAll("#overview tbody tr").length < 50`, "true")
 	checkDevices(t, tab)
 	if n, most := api.count("/v1/space"), 1+api.count("/v1/status")/10; n > most {
 		t.Errorf("the images were fetched %d times, want at most %d", n, most)
@@ -44,6 +42,8 @@ func TestPage_LargeCluster(t *testing.T) {
 	tab.Expect("#totals", "IOPS –")
 	api.set("/v1/top", top)
 	tab.Expect("#totals", "48,139")
+	api.set("/v1/top", stalledBody{})
+	tab.Expect("#guests", "the agent does not answer in time")
 	server.http.Close()
 	tab.Expect("#outage", "Not updated since", "the agent is unreachable")
 	tab.Expect("#verdict", "Unknown", "The last known verdict was CRITICAL.")
@@ -110,25 +110,31 @@ func TestPage_Forged(t *testing.T) {
 				"pool": odd(), "pool_move": object{"to": odd(), "failure": odd()}}}})
 		problems = append(problems, object{"severity": odd(), "text": odd(), "next": odd()})
 		io = append(io, guestIO(100+n, odd(), node, 1, 1, 0))
-		spaces = append(spaces, object{"volume": volume, "error": odd(), "guests": []object{{"guest": odd(),
+		spaces = append(spaces, object{"volume": volume, "error": odd(), "guests": []object{{"guest": []string{"100", odd()}[n%2],
 			"images": []object{{"path": odd(), "origin": odd(), "origin_snapshot": odd(), "snapshots": 1, "unique_bytes": 1}}}}})
 		events = append(events, object{"ids": []string{odd()}, "nodes": []string{node}, "time": time.Now(), "level": odd(), "sentence": odd()})
 	}
 	tab, _, _ := openPage(t, map[string]any{
 		"/v1/status": object{"agent": object{"state": odd()}, "cluster": object{"name": odd()}, "node": nodes[0], "nodes": nodes,
 			"volumes": volumes, "margin": object{"reason": odd()}, "health": object{"verdict": odd(), "problems": problems}},
-		"/v1/top":   object{"total": io[0], "guests": io, "incomplete": []object{{"reason": odd()}}, "history": hourOf(3590, "read_ms")},
+		"/v1/top":   object{"guests": io, "incomplete": []object{{"reason": odd()}}, "history": hourOf(3590, "read_ms")},
 		"/v1/space": object{"volumes": spaces},
 		"/v1/protection": object{"volumes": []object{{"volume": odd(), "error": odd(),
-			"guests": []object{{"guest": odd(), "name": odd(), "point_count": 1, "last_test": object{"result": "failed", "time": time.Now(), "error": odd()}, "unprotected": odd(), "schedule": object{"every_sec": 60, "keep": odd()}}}}}},
-		"/v1/trash": []object{{"volume": odd(), "id": odd(), "guest": odd(), "name": odd(), "path": odd(), "attached": true, "data_bytes": 1}},
-		"/v1/mirrors": object{"offers": []object{}, "mirrors": []object{{"name": odd(), "error": odd(),
-			"guests": []object{{"guest": odd(), "name": odd(), "state": odd(), "copies": 1, "error": odd()}}}}},
+			"guests": []object{{"guest": odd(), "name": odd(), "point_count": 1, "left_out": []string{odd()}, "removed": true,
+				"points":    []object{{"id": odd(), "volumes": odd()}},
+				"last_test": object{"result": "failed", "time": time.Now(), "error": odd()}, "unprotected": odd(), "schedule": object{"every_sec": 60, "keep": odd()}}}}}},
+		"/v1/trash": []object{{"volume": odd(), "id": odd(), "guest": "100", "name": odd(), "path": odd(), "attached": true, "data_bytes": 1}},
+		"/v1/mirrors": object{"offers": []object{{"name": odd(), "guests": []object{{"guest": "100", "state": odd()}}}}, "mirrors": []object{{"name": odd(), "error": odd(),
+			"guests": []object{{"guest": "100", "name": odd(), "state": odd(), "copies": 1, "error": odd()}}}}},
 		"/v1/load":   object{"nodes": loads},
 		"/v1/events": object{"missing": []object{{"node": odd()}}, "events": events},
 	})
 	for _, part := range []string{"#problems", "#volume-list", "#guest-table", "#image-table", "#point-table", "#trash-table", "#mirror-table", "#node-list", "#node-charts", "#event-table"} {
 		tab.Expect(part, "-end")
+	}
+	tab.Click("#trash a")
+	for _, part := range []string{"title", "facts", "disk-table", "point-table", "trash-table", "copy-table"} {
+		tab.Expect("#guest-"+part, "-end")
 	}
 	dom := tab.Eval("document.documentElement.outerHTML")
 	if n := strings.Count(dom, "-end"); n < 200 || !strings.Contains(dom, "&lt;forged&gt;") {

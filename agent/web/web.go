@@ -6,7 +6,7 @@
 // It must never change anything. It must never answer a request that has no session with anything
 // except status 401 and the same page.
 //
-// Floor 5.
+// Floor 6.
 package web
 
 import (
@@ -44,7 +44,7 @@ type Options struct {
 // Readable are the paths of the control API that the page reads, as patterns of http.ServeMux.
 func Readable() []string {
 	return []string{"/v1/status", "/v1/load", "/v1/events", "/v1/top", "/v1/space", "/v1/protection", "/v1/trash", "/v1/mirrors",
-		"/v1/volumes/{name}/snapshots"}
+		"/v1/mirrors/{name}/copies", "/v1/volumes/{name}/snapshots"}
 }
 
 // Server serves the page.

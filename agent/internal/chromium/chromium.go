@@ -64,6 +64,7 @@ func Start(t testing.TB) *Tab {
 	tab.call("Runtime.enable", object{}, nil)
 	tab.call("Log.enable", object{}, nil)
 	tab.Emulate(Desktop)
+	t.Cleanup(func() { _, _ = tab.eval("0") }) // reads the errors since the last command
 	return tab
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/daemon"
 )
 
 // mirrorSite is a cluster of one real agent, with a directory in place of Proxmox's cluster file system.
@@ -20,8 +21,8 @@ type mirrorSite struct {
 	proxmox string
 }
 
-func newMirrorSite(t *testing.T, storage string) *mirrorSite {
-	s, run := &mirrorSite{t: t, proxmox: t.TempDir()}, runAgent()
+func newMirrorSite(t *testing.T, storage string, changes ...func(*daemon.Options)) *mirrorSite {
+	s, run := &mirrorSite{t: t, proxmox: t.TempDir()}, runAgent(changes...)
 	s.file("storage.cfg", "trinas: "+storage+"\n\ttrinas-volume vm\n")
 	s.file("nodes/n1/qemu-server/.keep", "")
 	s.file("firewall/.keep", "")

@@ -4,6 +4,7 @@ import { chart } from "./chart.js";
 import { byId, html, show } from "./dom.js";
 import { duration, integer, millis, none, throughput } from "./format.js";
 import { bytesPerSec, iops, latencyMs } from "./io.js";
+import { guestLink } from "./route.js";
 import { Table } from "./table.js";
 import { meter, notice, state } from "./widgets.js";
 
@@ -14,7 +15,7 @@ const charts = [
 ];
 
 function guestName(guest) {
-  const name = guest.vmid ? [html("strong", {}, guest.vmid), " ", guest.name] : html("span", { class: "soft" }, "Other files");
+  const name = guest.vmid ? guestLink({ guest: guest.vmid, name: guest.name }) : html("span", { class: "soft" }, "Other files");
   // A phone does not show the column "Waiting".
   return [name, guest.waiting_requests > 0 && html("div", { class: "phone" }, waiting(guest, " waiting"))];
 }

@@ -3,6 +3,7 @@
 import { byId, html, show } from "./dom.js";
 import { get } from "./feed.js";
 import { bytes, clock, count, date, integer, none } from "./format.js";
+import { guestLink } from "./route.js";
 import { Table } from "./table.js";
 import { notice } from "./widgets.js";
 
@@ -12,7 +13,7 @@ const filter = byId("image-filter");
 let images = [];
 let opened = null; // the image whose snapshots are shown: {id, snapshots, error}
 
-const fileName = (path) => path.slice(path.lastIndexOf("/") + 1);
+export const fileName = (path) => path.slice(path.lastIndexOf("/") + 1);
 
 async function fetchSnapshots(image) {
   const own = opened;
@@ -48,12 +49,13 @@ function snapshotList({ snapshots, error }) {
   return html("ul", { class: "snapshots", "aria-label": "Snapshots" }, items, older > 0 && html("li", { class: "soft" }, `and ${older} older`));
 }
 
-function nameCell(image) {
+export function imageNotes(image) {
   const origin = image.origin && `clone of ${fileName(image.origin)}${image.origin_snapshot ? `@${image.origin_snapshot}` : ""}`;
-  return [html("span", { title: image.path }, image.guest ? fileName(image.path) : image.path),
-    origin && html("small", {}, origin), image.removed && html("small", {}, "removed, only its snapshots remain"),
-    opened?.id === image.id && snapshotList(opened)];
+  return [origin && html("small", {}, origin), image.removed && html("small", {}, "removed, only its snapshots remain")];
 }
+
+const nameCell = (image) => [html("span", { title: image.path }, image.guest ? fileName(image.path) : image.path),
+  image.guest && html("small", { class: "phone" }, guestLink(image)), imageNotes(image), opened?.id === image.id && snapshotList(opened)];
 
 function snapshotsCell(image) {
   if (!image.snapshots) return none;
@@ -63,16 +65,16 @@ function snapshotsCell(image) {
   }, `${opened?.id === image.id ? "hide" : "show"} ${integer(image.snapshots)}`);
 }
 
-const size = (title, field, kind = "") =>
+export const sizeColumn = (title, field, kind = "") =>
   ({ title, kind: `number ${kind}`, key: (image) => image[field], cell: (image) => (image[field] ? bytes(image[field]) : none) });
 
 const table = new Table(byId("image-table"), {
   label: "Images", pageRows: 15, sortedBy: "Unique",
   columns: [
     { title: "Image", key: (image) => image.path, cell: nameCell },
-    { title: "Guest", key: (image) => image.guest, cell: (image) => `${image.guest || none} ${image.name}`, kind: "optional" },
+    { title: "Guest", key: (image) => image.guest, cell: (image) => (image.guest ? guestLink(image) : none), kind: "optional" },
     { title: "Volume", key: (image) => image.volume, cell: (image) => image.volume, kind: "optional" },
-    size("Size", "size_bytes", "optional"), size("Unique", "unique_bytes"), size("Shared", "shared_bytes", "optional"),
+    sizeColumn("Size", "size_bytes", "optional"), sizeColumn("Unique", "unique_bytes"), sizeColumn("Shared", "shared_bytes", "optional"),
     { title: "Snapshots", key: (image) => image.snapshots, cell: snapshotsCell, kind: "number" },
   ],
 });
@@ -90,14 +92,18 @@ filter.addEventListener("input", () => {
   applyFilter();
 });
 
+export const imagesOf = (space) => space.volumes.flatMap(({ volume, guests }) => (guests ?? []).flatMap(({ guest, images: own }) =>
+  own.map((image) => ({ ...image, volume, guest, id: encodeURIComponent(`${volume}/${image.path}`) }))));
+
+export const imageGaps = (space) => space.volumes.map((v) => [
+  v.error && notice("warn", `The images of ${v.volume} are missing: ${v.error}`),
+  v.outdated && notice("warn", `The images of ${v.volume} are from a replica that may lack recent writes.`),
+]);
+
 // drawImages lists the images in space. names has the names of guests by their ID, as a string.
 export function drawImages(space, names) {
-  images = space.volumes.flatMap(({ volume, guests }) => (guests ?? []).flatMap(({ guest, images: own }) =>
-    own.map((image) => ({ ...image, volume, guest, name: names.get(guest) ?? "", id: encodeURIComponent(`${volume}/${image.path}`) }))));
-  show(byId("image-gaps"), space.volumes.map((v) => [
-    v.error && notice("warn", `The images of ${v.volume} are missing: ${v.error}`),
-    v.outdated && notice("warn", `The images of ${v.volume} are from a replica that may lack recent writes.`),
-  ]));
+  images = imagesOf(space).map((image) => ({ ...image, name: names.get(image.guest) ?? "" }));
+  show(byId("image-gaps"), imageGaps(space));
   applyFilter();
 }
 

@@ -3,6 +3,7 @@
 import { byId, html, show } from "./dom.js";
 import { age, ageSec, integer, none } from "./format.js";
 import { hasTestWarning, testColumn } from "./points.js";
+import { guestLink } from "./route.js";
 import { Table } from "./table.js";
 import { notice, state } from "./widgets.js";
 
@@ -16,21 +17,28 @@ function stateCell(guest) {
   return [shown, detail && html("small", {}, detail), former && html("small", {}, former)];
 }
 
+export const copyColumns = [
+  { title: "Copy", key: (guest) => guest.where, cell: (guest) => guest.where },
+  { title: "Copies", key: (guest) => guest.copies, cell: (guest) => integer(guest.copies), kind: "number optional" },
+  { title: "Age", key: (guest) => ageSec(guest.as_of), cell: (guest) => (guest.copies ? age(guest.as_of) : none), kind: "number" },
+  testColumn,
+  { title: "State", key: (guest) => (needsAttention(guest) || hasTestWarning(guest) ? 0 : 1), cell: stateCell },
+];
+
 const table = new Table(byId("mirror-table"), {
   label: "Mirrors", pageRows: 8, sortedBy: "State",
-  columns: [
-    { title: "Guest", key: (guest) => guest.guest.padStart(9), cell: (guest) => [html("strong", {}, guest.guest), " ", guest.name ?? ""] },
-    { title: "Copy", key: (guest) => guest.where, cell: (guest) => guest.where },
-    { title: "Copies", key: (guest) => guest.copies, cell: (guest) => integer(guest.copies), kind: "number optional" },
-    { title: "Age", key: (guest) => ageSec(guest.as_of), cell: (guest) => (guest.copies ? age(guest.as_of) : none), kind: "number" },
-    testColumn,
-    { title: "State", key: (guest) => (needsAttention(guest) || hasTestWarning(guest) ? 0 : 1), cell: stateCell },
-  ],
+  columns: [{ title: "Guest", key: (guest) => guest.guest.padStart(9), cell: guestLink }, ...copyColumns],
 });
 
-export function drawMirrors({ mirrors, offers }) {
-  const pairs = [...mirrors.map((m) => ({ ...m, where: `from ${m.name}` })), ...offers.map((o) => ({ ...o, where: `at ${o.name ?? o.id}` }))];
-  show(byId("mirror-gaps"), pairs.map((pair) => pair.error && notice("warn", `The copies ${pair.where}: ${pair.error}`)));
-  table.setRows(pairs.flatMap(({ where, guests }) => guests.map((guest) => ({ ...guest, where }))),
-    "No guest has a copy at another site. Begin with: trinas mirror offer VOLUME");
+const pairsOf = ({ mirrors, offers }) =>
+  [...mirrors.map((m) => ({ ...m, where: `from ${m.name}`, mirror: m.name })), ...offers.map((o) => ({ ...o, where: `at ${o.name ?? o.id}` }))];
+
+// copiesOf returns a row for each guest of each mirror and offer. Only a guest of another site has the field mirror.
+export const copiesOf = (all) => pairsOf(all).flatMap(({ where, mirror, guests }) => (guests ?? []).map((guest) => ({ ...guest, where, mirror })));
+
+export const mirrorGaps = (all) => pairsOf(all).map((pair) => pair.error && notice("warn", `The copies ${pair.where}: ${pair.error}`));
+
+export function drawMirrors(all) {
+  show(byId("mirror-gaps"), mirrorGaps(all));
+  table.setRows(copiesOf(all), "No guest has a copy at another site. Begin with: trinas mirror offer VOLUME");
 }

@@ -4,6 +4,7 @@ import { byId, show } from "./dom.js";
 import { updateEvents } from "./events.js";
 import { Feed, get } from "./feed.js";
 import { clock, date, duration } from "./format.js";
+import { drawGuest, switchView, updateGuest } from "./guest.js";
 import { drawGuests } from "./guests.js";
 import { drawProblems, drawTotals, drawVerdict } from "./health.js";
 import { drawImages, refreshSnapshots } from "./images.js";
@@ -14,7 +15,7 @@ import { drawTrash } from "./trash.js";
 import { drawVolumes } from "./volumes.js";
 
 // The newest answers of the agent.
-let status, top, space, load;
+let status, top, space, load, trash, mirrors;
 const guestNames = new Map();
 
 function learnNames(guests) {
@@ -55,6 +56,16 @@ async function updateLoad() {
   if (status) drawNodes(status, load);
 }
 
+async function updateTrash() {
+  trash = await get("/v1/trash");
+  drawTrash(trash);
+}
+
+async function updateMirrors() {
+  mirrors = await get("/v1/mirrors");
+  drawMirrors(mirrors);
+}
+
 function staleText(feed) {
   const updated = feed.updated;
   return `${updated ? `Not updated since ${date(updated)} ${clock(updated)}` : "No data"}: ${feed.trouble}.`;
@@ -77,15 +88,29 @@ function drawFreshness() {
   show(byId("updated"), `${status.node?.name ?? "agent"} · `, trouble ? `${duration((Date.now() - updated) / 1000)} old` : `updated ${clock(updated)}`);
 }
 
+function redrawGuest() {
+  drawFreshness();
+  drawGuest({ space, trash, mirrors });
+}
+
+function navigate() {
+  switchView();
+  feeds.guest.restart();
+  redrawGuest();
+}
+
 const feeds = {
   status: new Feed(3000, updateStatus, drawFreshness),
   top: new Feed(3000, updateTop, drawFreshness),
   events: new Feed(5000, updateEvents, drawFreshness),
   load: new Feed(15000, updateLoad, drawFreshness),
-  space: new Feed(60000, updateSpace, drawFreshness), // examines every image
+  space: new Feed(60000, updateSpace, redrawGuest), // examines every image
   points: new Feed(60000, async () => drawPoints(await get("/v1/protection")), drawFreshness),
-  trash: new Feed(60000, async () => drawTrash(await get("/v1/trash")), drawFreshness),
-  mirrors: new Feed(10000, async () => drawMirrors(await get("/v1/mirrors")), drawFreshness),
+  trash: new Feed(60000, updateTrash, redrawGuest),
+  mirrors: new Feed(10000, updateMirrors, redrawGuest),
+  guest: new Feed(60000, updateGuest, redrawGuest),
 };
+addEventListener("hashchange", navigate);
+navigate();
 for (const feed of Object.values(feeds)) feed.refresh();
 setInterval(drawFreshness, 1000);

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/term"
 	"trinas/agent/internal/when"
 )
@@ -28,31 +29,37 @@ func (c *cli) eventsCommand() *cobra.Command {
 	var follow bool
 	var since string
 	cmd := &cobra.Command{
-		Use:   "events",
+		Use:   "events [[MIRROR/]GUEST]",
 		Short: "Show the cluster's recent events",
 		Long: `Shows the events of all nodes in one list, the newest last: new primaries, hand-overs, resyncs,
 failures, nodes that leave or return, and changes of volumes and access rules. Where it applies, an
 event shows how long it lasted.
 
 An event that several nodes report is shown once, with their names. Times come from each node's own
-clock. Nodes that do not answer are named. "man 7 trinas-events" explains each event.`,
+clock. Nodes that do not answer are named. "man 7 trinas-events" explains each event.
+
+With a guest's number, it shows only the events that name the guest, one of its disks or a copy
+of it. Those of its volumes and nodes are left out.`,
 		Example: `  trinas events --since 1h
+  trinas events 100
   trinas events --follow
   trinas events --since "yesterday 14:00" --json`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		Args:              optionalGuest,
+		ValidArgsFunction: c.completeFirst(guestNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
 			from, err := sinceTime(since, time.Now())
 			if err != nil {
 				return err
 			}
-			client := c.client()
+			client, guest := c.client(), strings.Join(args, "")
 			if follow {
-				return c.followEvents(cmd.Context(), client, from)
+				return c.followEvents(cmd.Context(), client, from, guest)
 			}
 			all, err := client.Events(cmd.Context(), from)
 			if err != nil {
 				return err
 			}
+			all.Events = eventsOfGuest(all.Events, guest)
 			if err := c.print(term.Show(all, func(all control.Events) string { return eventsText(all.Events) })); err != nil {
 				return err
 			}
@@ -63,6 +70,27 @@ clock. Nodes that do not answer are named. "man 7 trinas-events" explains each e
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep showing new events until interrupted; with --json, one per line")
 	cmd.Flags().StringVar(&since, "since", "24h", "show events since this `time` or age")
 	return cmd
+}
+
+// eventsOfGuest removes the events that do not name [MIRROR/]GUEST. It keeps all if name is "".
+func eventsOfGuest(all []control.Event, name string) []control.Event {
+	return slices.DeleteFunc(all, func(e control.Event) bool { return name != "" && !namesGuest(e.Details, name) })
+}
+
+// namesGuest examines an event's details. Those name a mirror's guest as MIRROR/GUEST, or in two attributes.
+func namesGuest(details map[string]string, name string) bool {
+	mirror, guest := splitGuest(details["guest"])
+	if name == guest || name == cmp.Or(mirror, details["mirror"])+"/"+guest || name == details["as"] {
+		return true
+	}
+	for _, key := range []string{"image", "path", "to"} {
+		for path := range strings.SplitSeq(details[key], ",") {
+			if protect.GuestOf(strings.TrimLeft(path, " /")) == name {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // sinceTime reads what --since says.
@@ -76,7 +104,7 @@ func sinceTime(since string, now time.Time) (time.Time, error) {
 
 // followEvents shows what happens until ctx ends, which is no error. An agent that does not answer is
 // named once; it may be restarting.
-func (c *cli) followEvents(ctx context.Context, client *control.Client, from time.Time) error {
+func (c *cli) followEvents(ctx context.Context, client *control.Client, from time.Time, guest string) error {
 	shown := map[string]time.Time{} // by ID
 	var missing map[string]bool
 	silent := false
@@ -92,7 +120,7 @@ func (c *cli) followEvents(ctx context.Context, client *control.Client, from tim
 		case err != nil && !silent:
 			_ = c.errOut.Printf("trinas: %s\n", err)
 		case err == nil:
-			if err := c.showNew(all.Events, shown); err != nil {
+			if err := c.showNew(eventsOfGuest(all.Events, guest), shown); err != nil {
 				return err
 			}
 			missing = c.sayMissing(all.Missing, missing)

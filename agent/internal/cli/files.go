@@ -9,26 +9,39 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
 func (c *cli) lsCommand() *cobra.Command {
 	var req control.ListRequest
+	var guest string
 	cmd := &cobra.Command{
-		Use:   "ls [VOLUME [PATH]]",
+		Use:   "ls [VOLUME|GUEST [PATH]]",
 		Short: "List the volumes, or the files in a volume",
 		Long: `Lists the volumes, or the files in a directory of VOLUME. It needs no mount. A Proxmox volume ID,
-such as vms:100 or vms:iso, can replace VOLUME PATH.
+such as vms:100 or vms:iso, can replace VOLUME PATH. A guest's number without PATH lists the guest's
+directory in each of its volumes.
 
 SIZE is a file's length. USED is the data in it, including blocks that it shares with snapshots and
 clones. "trinas image list" shows the size that a guest sees, and where each image is active.`,
 		Example: `  trinas ls
   trinas ls vms images/100
+  trinas ls 100
   trinas ls vms:iso
   trinas ls vms --recursive`,
 		Args: cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if guest != "" {
+				if len(args) != 1 {
+					return errors.New("--guest needs VOLUME, and no PATH: for all its volumes, use trinas ls GUEST")
+				}
+				if err := protect.CheckGuest(guest, false); err != nil {
+					return err
+				}
+				req.Path = text.Name(image.Folder + "/" + guest)
+			}
 			if len(args) == 0 {
 				return c.volumeList().RunE(cmd, args)
 			}
@@ -44,6 +57,7 @@ clones. "trinas image list" shows the size that a guest sees, and where each ima
 	}
 	cmd.Flags().BoolVarP(&req.Recursive, "recursive", "R", false, "also list all subdirectories")
 	cmd.Flags().BoolVarP(&req.All, "all", "a", false, "also list names that begin with a dot")
+	cmd.Flags().StringVar(&guest, "guest", "", "list the directory of the guest with this `number`")
 	return c.withPaths(onePath, cmd)
 }
 

@@ -1,7 +1,11 @@
 package cli
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,7 +13,9 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/term"
+	"trinas/replica"
 	"trinas/replica/text"
 )
 
@@ -121,15 +127,31 @@ command then fences no node, and fails if the source does not reach the volume's
 }
 
 func (c *cli) imageDeactivate() *cobra.Command {
-	return &cobra.Command{
-		Use:   "deactivate VOLUME PATH",
+	var guest string
+	cmd := &cobra.Command{
+		Use:   "deactivate VOLUME|GUEST [PATH]",
 		Short: "End this node's right to write an image",
 		Long: `Ends this node's right to write the image at PATH. If a local process has the image open for writing
 over NBD, the command names it and returns. The image is then deactivated when the last such process
-closes it.`,
-		Example: `  trinas image deactivate vms images/100/vm-100-disk-0.raw`,
-		Args:    cobra.ExactArgs(2),
+closes it.
+
+A guest's number without PATH stands for all its images that are active on this node. Stop the guest
+first.`,
+		Example: `  trinas image deactivate vms images/100/vm-100-disk-0.raw
+  trinas image deactivate 100`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if guest != "" {
+				return cobra.ExactArgs(1)(cmd, args)
+			}
+			return cobra.RangeArgs(1, 2)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if guest != "" {
+				return c.deactivateGuest(cmd.Context(), args[0], guest)
+			}
+			if len(args) == 1 {
+				return usageError{errors.New("missing argument PATH"), cmd.UseLine()}
+			}
 			done, err := c.client().Release(cmd.Context(), args[0], args[1], 0)
 			if err != nil {
 				return err
@@ -141,4 +163,66 @@ closes it.`,
 			return c.print(term.Say(map[string]text.Name{"inactive": text.Name(args[1])}, "Image %s is no longer active on this node.\n", args[1]))
 		},
 	}
+	cmd.Flags().StringVar(&guest, "guest", "", "instead of PATH, all images in VOLUME of the guest with this `number`")
+	return cmd
+}
+
+// guestDeactivation is the result for one image of a guest.
+type guestDeactivation struct {
+	Path      text.Name `json:"path"`
+	Requested bool      `json:"requested"`           // false if it was not active on this node
+	ActiveOn  []string  `json:"active_on,omitempty"` // other nodes
+	control.Deactivation
+}
+
+// deactivateGuest deactivates a guest's images in one volume. A failure for one does not stop the others.
+func (c *cli) deactivateGuest(ctx context.Context, volume, guest string) (failure error) {
+	if err := protect.CheckGuest(guest, false); err != nil {
+		return err
+	}
+	images, err := c.client().Images(ctx, volume, guest)
+	if err != nil {
+		return err
+	}
+	st, err := c.client().Status(ctx)
+	if err != nil {
+		return err
+	}
+	if st.Status == nil {
+		return replica.ErrNoIdentity
+	}
+	results := []guestDeactivation{}
+	for _, i := range images {
+		r := guestDeactivation{Path: i.Path, Requested: i.WritersUnknown || slices.Contains(i.Writers, st.Node.Name)}
+		r.ActiveOn = slices.DeleteFunc(i.Writers, func(node string) bool { return node == st.Node.Name })
+		if r.Requested {
+			if r.Deactivation, err = c.client().Release(ctx, volume, string(i.Path), 0); err != nil {
+				failure = errors.Join(failure, err)
+				continue
+			}
+		}
+		results = append(results, r)
+	}
+	return errors.Join(c.print(term.Show(results, deactivationsText)), failure)
+}
+
+func deactivationsText(results []guestDeactivation) string {
+	if len(results) == 0 {
+		return "No image was deactivated.\n"
+	}
+	var b strings.Builder
+	for _, r := range results {
+		switch {
+		case len(r.DeferredFor) > 0:
+			fmt.Fprintf(&b, "Image %s stays active until it is closed by %s.\n", r.Path, image.UsersText(r.DeferredFor))
+		case r.Requested:
+			fmt.Fprintf(&b, "Image %s is no longer active on this node.\n", r.Path)
+		default:
+			fmt.Fprintf(&b, "Image %s was not active on this node.\n", r.Path)
+		}
+		if len(r.ActiveOn) > 0 {
+			fmt.Fprintf(&b, "It is still active on %s.\n", text.List(r.ActiveOn, "and"))
+		}
+	}
+	return b.String()
 }

@@ -10,30 +10,73 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/term"
 	"trinas/replica/text"
 )
 
 func (c *cli) mirrorStatus() *cobra.Command {
 	return &cobra.Command{
-		Use:   "status",
+		Use:   "status [[MIRROR/]GUEST]",
 		Short: "Show the age of each guest's newest copy",
 		Long: `Lists this cluster's mirrors, and its offers to other sites. AGE is how much of a guest's work a
 takeover would lose now. For an offer, it is as the other site last reported it. If a clock was
 ahead, the age can be unknown until the next copy.
 
 A copy is overdue five minutes after it has missed a whole interval. "trinas points MIRROR/GUEST"
-lists a guest's copies.`,
-		Example: `  trinas mirror status`,
-		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+lists a guest's copies. With GUEST, the status has only the guests with that number.`,
+		Example: `  trinas mirror status
+  trinas mirror status 100`,
+		Args:              optionalGuest,
+		ValidArgsFunction: c.completeFirst(guestNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
 			all, err := c.client().Mirrors(cmd.Context())
 			if err != nil {
 				return err
 			}
+			if len(args) == 1 {
+				if all = mirrorsOfGuest(all, args[0]); len(all.Mirrors)+len(all.Offers)+len(all.Unmirrored) == 0 {
+					return c.print(term.Say(all, "No mirror and no offer has guest %s. trinas mirror status lists all guests.\n", args[0]))
+				}
+			}
 			return c.print(term.Show(all, func(all control.Mirrors) string { return mirrorsText(all, time.Now()) }))
 		},
 	}
+}
+
+// optionalGuest accepts the arguments [[MIRROR/]GUEST].
+func optionalGuest(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 {
+		return cobra.MaximumNArgs(1)(cmd, args)
+	}
+	_, guest := splitGuest(args[0])
+	return protect.CheckGuest(guest, false)
+}
+
+// mirrorsOfGuest returns the part of all that is about [MIRROR/]GUEST, and reuses its slices. A mirror or an
+// offer with an error stays, because its guests may be unknown.
+func mirrorsOfGuest(all control.Mirrors, name string) control.Mirrors {
+	mirror, guest := splitGuest(name)
+	isOther := func(g control.MirroredGuest) bool { return g.Guest != guest }
+	own := control.Mirrors{Mirrors: []control.Mirror{}, Offers: []control.Offer{}}
+	for _, m := range all.Mirrors {
+		m.Guests = slices.DeleteFunc(m.Guests, isOther)
+		m.Former = slices.DeleteFunc(m.Former, func(g control.GuestProtection) bool { return g.Guest != guest })
+		if (mirror == "" || mirror == m.Name) && (len(m.Guests)+len(m.Former) > 0 || m.Error != "") {
+			own.Mirrors = append(own.Mirrors, m)
+		}
+	}
+	if mirror != "" {
+		return own
+	}
+	for _, o := range all.Offers {
+		if o.Guests = slices.DeleteFunc(o.Guests, isOther); len(o.Guests) > 0 || o.Error != "" || slices.Contains(o.Only, guest) {
+			own.Offers = append(own.Offers, o)
+		}
+	}
+	// An entry without a number says why guests are unknown.
+	own.Unmirrored = slices.DeleteFunc(all.Unmirrored, func(g control.UnmirroredGuest) bool { return g.Guest != guest && g.Guest != "" })
+	return own
 }
 
 func mirrorHeading(m control.Mirror) string {

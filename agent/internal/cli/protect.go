@@ -55,6 +55,8 @@ volume is full. Root on any node can delete all points, so they do not replace b
 				if err := client.Protect(cmd.Context(), name, req); err != nil {
 					return err
 				}
+			} else if c.meansList(cmd.Context(), name) {
+				name = ""
 			}
 			p, err := client.Protection(cmd.Context(), name, "", false)
 			if err != nil {
@@ -72,6 +74,21 @@ volume is full. Root on any node can delete all points, so they do not replace b
 	// The flag was defined above.
 	_ = cmd.RegisterFlagCompletionFunc("when-full", cobra.FixedCompletions([]string{"delete", "pause"}, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
+}
+
+// meansList reports whether an argument is the word "list" or "ls". It is not a subcommand, because a volume
+// may have that name.
+func (c *cli) meansList(ctx context.Context, arg string) bool {
+	if arg != "list" && arg != "ls" {
+		return false
+	}
+	volumes, err := c.client().Volumes(ctx)
+	for _, v := range volumes {
+		if v.Name == arg {
+			return false
+		}
+	}
+	return err == nil
 }
 
 func secondsText(sec int64) string { return text.ExactDuration(time.Duration(sec) * time.Second) }

@@ -39,7 +39,7 @@ func TestCommand(t *testing.T) {
 		say  string
 	}{
 		{[]string{"status", "--socket", socket}, "no agent answers at " + socket},
-		{[]string{"volume", "delete", "vm"}, "--yes"},
+		{[]string{"volume", "delete", "vm", "--socket", socket}, "--yes"},
 		{[]string{"volume", "create"}, "arg"},
 		{[]string{"join", "10.0.0.1:7370"}, "token"},
 		{[]string{"nothing"}, "unknown command"},

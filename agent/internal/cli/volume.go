@@ -124,15 +124,19 @@ func (c *cli) volumeDelete() *cobra.Command {
 		Short: "Delete a volume and all its content, on every node",
 		Long: `Deletes the volume NAME and all its content, on every node. If one of its images is active on a
 node, a guest may be using it. The command then lists those images and refuses, unless you give
---force. A restore point with a disk in the volume is deleted in all other volumes too.`,
+--force.
+
+A restore point or a mirror's copy with a disk in the volume is lost as a whole, including the
+guest's disks in other volumes. Without --yes, the command only names those guests.`,
 		Example:           `  trinas volume delete scratch --yes`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !yes {
-				return fmt.Errorf("volume %s and everything in it would be gone on every node: add --yes to proceed", args[0])
-			}
 			client := c.client()
+			alsoLost := lossInOtherVolumes(cmd.Context(), client, args[0])
+			if !yes {
+				return fmt.Errorf("volume %s and everything in it would be gone on every node%s: add --yes to proceed", args[0], alsoLost)
+			}
 			remove := client.DeleteVolume
 			if force {
 				remove = client.ForceDeleteVolume
@@ -140,7 +144,7 @@ node, a guest may be using it. The command then lists those images and refuses, 
 			if err := remove(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			return c.print(term.Say(map[string]string{"deleted": args[0]}, "Volume %s is deleted.\n", args[0]))
+			return c.print(term.Say(map[string]string{"deleted": args[0]}, "Volume %s is deleted%s.\n", args[0], alsoLost))
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")

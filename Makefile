@@ -41,7 +41,7 @@ NEWEST_DEBIAN ?= trixie
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
 	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
-SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim .ci/run $(wildcard debian/trinas.p*)
+SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim plugin/tpm/swtpm_setup .ci/run $(wildcard debian/trinas.p*)
 
 # Go packages by how their tests run: whole clusters in virtual time under test/seeded, agents as
 # processes, tests that only compute, and the rest of the product and of its tools.
@@ -74,7 +74,7 @@ MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind $(UML_PACKAGES) fio e2fsprogs ceph-mon ceph-osd ceph-common
 SOAK_PACKAGES  = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap e2fsprogs mount util-linux
 SCALE_PACKAGES = iproute2 iputils-ping qemu-utils
-E2E_PACKAGES   = iproute2 procps util-linux $(UML_PACKAGES) mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl
+E2E_PACKAGES   = iproute2 procps util-linux $(UML_PACKAGES) mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl swtpm swtpm-tools
 PLUGIN_PACKAGES = perl libjson-perl qemu-system-x86 qemu-utils
 DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86

@@ -17,6 +17,7 @@ use Trinas::TestPVE qw($CLASS scfg);
 
 my $run = $Trinas::Users::PID_FILES = '/tmp/qemu-server';
 $Trinas::Users::NODES = '/tmp/nodes';
+$Trinas::TPM::DIRECTORY = "$FindBin::Bin/../tpm";
 $Trinas::Agent::SOCKET = $ENV{TRINAS_SOCKET};
 my $scfg = scfg(path => $ENV{TRINAS_MOUNT}, 'trinas-volume' => $ENV{VOLUME}, 'trinas-cluster' => undef, 'trinas-disks' => $ENV{DISKS} // 'nbd');
 
@@ -51,11 +52,25 @@ sub launch {
 
 sub quit { my ($vmid) = @_; return Trinas::Qemu::end("$run/$vmid.pid") }
 
+# start_tpm prepares a TPM's state, and starts its emulator. It leaves out the certificates, which need a CA.
+sub start_tpm {
+    my ($vmid, $disk) = @_;
+    activate($disk);
+    my $state = 'file://' . $CLASS->map_volume('vms', $scfg, $disk);
+    system('swtpm_setup', '--tpmstate', $state, qw(--tpm2 --not-overwrite)) == 0 or die "swtpm_setup failed\n";
+    system(qw(swtpm socket --tpm2 --daemon --tpmstate), "backend-uri=$state,mode=0600",
+        '--ctrl', "type=unixio,path=$run/$vmid.swtpm", '--pid', "file=$run/$vmid.swtpm.pid") == 0 or die "swtpm failed\n";
+    system(qw(swtpm_ioctl -i --unix), "$run/$vmid.swtpm") == 0 or die "the TPM does not accept its state\n";
+    return;
+}
+
 my %steps = (
     activate => \&activate, # a full clone, an offline migration, a container's start
     deactivate => \&deactivate, # the end of a backup, a container's stop
     start => sub { my ($vmid, @disks) = @_; activate(@disks); launch($vmid, @disks) },
     stop => sub { my ($vmid, @named) = @_; quit($vmid); deactivate(@named) }, # all that its configuration names
+    'start-tpm' => \&start_tpm,
+    'stop-tpm' => sub { my ($vmid, $disk) = @_; quit("$vmid.swtpm"); deactivate($disk) },
     import => sub { my ($vmid, $target, $source) = @_; activate($target); launch($vmid, $target, $source) },
     io => sub {
         my ($vmid, $node, $command) = @_;

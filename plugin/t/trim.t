@@ -23,6 +23,7 @@ use Trinas::TestPVE qw($CLASS scfg);
     is($ENV{PATH}, '/sbin:/bin', 'another program');
     local $INC{'PVE/CLI/pct.pm'} = __FILE__;
     $activate->() for 1 .. 2;
+    $CLASS->map_volume('vms', scfg(), '100/vm-100-disk-0.raw');
     is($ENV{PATH}, '/usr/libexec/trinas/pct:/sbin:/bin', 'pct, with two disks');
 }
 

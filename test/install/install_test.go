@@ -32,6 +32,7 @@ func TestInstall_Prefix(t *testing.T) {
 		"lib/systemd/system/trinas.service":        "ExecStart=" + trinas + " agent",
 		"lib/systemd/system/trinas-pve.service":    "ConditionPathExists=/usr/bin/pmxcfs",
 		"libexec/trinas/unmount":                   "PATH=$PATH:" + prefix + "/bin\n",
+		"share/perl5/Trinas/TPM.pm":                prefix + "/libexec/trinas/tpm",
 		"share/perl5/Trinas/Trim.pm":               prefix + "/libexec/trinas/pct",
 		"share/man/man1/trinas-volume-create.1":    "trinas " + version,
 		"share/man/man5/trinas.toml.5":             "data_dir",

@@ -106,6 +106,24 @@ ok "which can be cloned" trinas image clone "$VOLUME" images/$ct images/200/back
 ok "with its bytes" holds 200/back.raw 4
 ok "and deleted" trinas image delete-snapshot "$VOLUME" s1 images/$ct
 
+# swtpm_setup replaces the file of an empty TPM, unless the plugin prevents that.
+tpm=110/vm-110-disk-1.raw
+mkdir $M/images/110
+truncate -s 4M $M/images/$tpm /tmp/empty
+pve snapshot empty $tpm
+ok "a TPM's first start" pve start-tpm 110 $tpm
+is "its state stays active" "$(active $tpm)" n3
+pve stop-tpm 110 $tpm
+pve snapshot used $tpm
+cp $M/images/$tpm /tmp/used
+ok "rollback to before that start" pve rollback 110 empty $tpm
+ok "the TPM is empty" cmp /tmp/empty $M/images/$tpm
+pve rollback 110 used $tpm
+ok "the later snapshot has its state" cmp /tmp/used $M/images/$tpm
+is "which the next start keeps" "$(pve start-tpm 110 $tpm 2>&1)" "Not overwriting existing state file."
+pve stop-tpm 110 $tpm
+is "no copy of it is left" "$(find /run -name 'trinas-tpm.*')" ""
+
 is "a template is made without a word" "$(pve template $ct 2>&1)" ""
 said=$(pve free ${ct/vm-/base-} 2>&1)
 is "and removed" "${said%% until *}" "vms:${ct/vm-/base-} is in the trash"

@@ -24,6 +24,7 @@ use Trinas::Disk;
 use Trinas::Mount;
 use Trinas::Settings;
 use Trinas::Snapshots;
+use Trinas::TPM;
 use Trinas::TaskLog;
 use Trinas::Transfer;
 use Trinas::Trim;
@@ -336,6 +337,13 @@ sub volume_size_info {
     return $size if !wantarray;
     my ($parent) = ($file->{parent} // '') =~ m/\A(\S+)\z/;
     return ($size, $format, number($file->{used_bytes}), $parent, number($file->{ctime_sec}));
+}
+
+sub map_volume {
+    my ($class, @args) = @_;
+
+    Trinas::TPM::prepare();
+    return $class->SUPER::map_volume(@args);
 }
 
 # An activated image may be written only by this node, and by reachable nodes that have it active too

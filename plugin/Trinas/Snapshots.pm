@@ -251,7 +251,8 @@ sub in_agent { my ($snap) = @_; return 'snapshots/' . Trinas::Agent::escape($sna
 sub snapshots_of {
     my ($class, $scfg, $volname) = @_;
     my $all = request($scfg, 'GET', 'snapshots', query => { path => path_of($class, $scfg, $volname) });
-    return [grep { !is_true($_->{removed}) } @$all]; # excludes those of a removed image of the same name
+    # Those of a removed image of the same name do not count, except for a TPM whose file swtpm_setup has replaced.
+    return [grep { !is_true($_->{removed}) || is_true($_->{inherited}) } @$all];
 }
 
 sub has_snapshot {

@@ -97,6 +97,7 @@ my %steps = (
         mon_cmd($vmid, 'block_resize', 'node-name' => $node, size => int($size));
         print map { $_->{image}->{'virtual-size'} } grep { $_->{'node-name'} eq $node } @{ mon_cmd($vmid, 'query-named-block-nodes') };
     },
+    path => sub { my ($snap, $disk) = @_; print scalar($CLASS->path($scfg, $disk, 'vms', $snap)) },
     free => sub { my ($disk) = @_; $CLASS->free_image('vms', $scfg, $disk, ($CLASS->parse_volname($disk))[5]) },
     template => sub { my ($disk) = @_; $CLASS->create_base('vms', $scfg, $disk) },
     delsnapshot => sub { my ($snap, $disk) = @_; $CLASS->volume_snapshot_delete($scfg, 'vms', $disk, $snap) },

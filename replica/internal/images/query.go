@@ -105,7 +105,11 @@ func (im *Service) Snapshots(ctx context.Context, volumeName, path string, held 
 		return nil, err
 	}
 	q := snapshotsAsked{Path: text.Name(clean(path)), Held: held}
-	return askReplica(ctx, im, v, call.Snapshots, querySnapshots, q)
+	all, err := askReplica(ctx, im, v, call.Snapshots, querySnapshots, q)
+	if q.Path != "" {
+		im.markInherited(ctx, v.ID, string(q.Path), all)
+	}
+	return all, err
 }
 
 func querySnapshots(v *volume.Volume, ask snapshotsAsked) []Snapshot {

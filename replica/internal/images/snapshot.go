@@ -46,6 +46,9 @@ type Snapshot struct {
 	HeldBytes *uint64       `json:"held_bytes,omitempty"`
 	File      volume.FileID `json:"file"`
 	Gen       uint32        `json:"gen"`
+	// Inherited says that the image was a TPM's state by its size, and that the one which has replaced it can use
+	// this snapshot. It is set only in the list for one path.
+	Inherited bool `json:"inherited,omitempty"`
 }
 
 // TakeSnapshot creates a named snapshot of the given images, all at the same point in time. See
@@ -75,6 +78,9 @@ func (im *Service) Rollback(ctx context.Context, volumeName, name string, paths 
 		var release func()
 		if release, err = im.claimAll(ctx, volumeName, files, idle); err == nil {
 			err = im.ChangeTogether(ctx, v, volume.Rollback, name, files)
+			if errors.Is(err, ErrNoSnapshot) && idle && len(files) == 1 { // as the storage plugin asks
+				err = im.rollBackToInherited(ctx, volumeName, v, name, files[0])
+			}
 			release()
 		}
 	}

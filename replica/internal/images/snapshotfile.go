@@ -48,7 +48,10 @@ func (im *Service) openSnapshot(ctx context.Context, volumeName, name, path stri
 	if err != nil {
 		return "", err
 	}
-	at := slices.IndexFunc(all, func(s Snapshot) bool { return s.File == files[0].File && s.Gen == files[0].Gen && s.Name == name })
+	im.markInherited(ctx, v, files[0].Path, all)
+	at := slices.IndexFunc(all, func(s Snapshot) bool {
+		return s.Name == name && (s.Inherited || s.File == files[0].File && s.Gen == files[0].Gen)
+	})
 	if at < 0 {
 		return "", im.snapshotError(volume.ENOENT, files[0].Path)
 	}
@@ -59,7 +62,8 @@ func (im *Service) openSnapshot(ctx context.Context, volumeName, name, path stri
 	if err := im.MakeDirectories(ctx, volumeName, []string{SnapshotDir}); err != nil {
 		return "", err
 	}
-	if _, err := im.cloneTo(ctx, v, files[0], name, opened); err != nil && !errors.Is(err, ErrImageExists) {
+	source := volume.FileRef{File: all[at].File, Gen: all[at].Gen, Path: files[0].Path}
+	if _, err := im.cloneTo(ctx, v, source, name, opened); err != nil && !errors.Is(err, ErrImageExists) {
 		return "", err
 	}
 	return opened, nil

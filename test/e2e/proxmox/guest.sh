@@ -124,6 +124,19 @@ is "which the next start keeps" "$(pve start-tpm 110 $tpm 2>&1)" "Not overwritin
 pve stop-tpm 110 $tpm
 is "no copy of it is left" "$(find /run -name 'trinas-tpm.*')" ""
 
+# Up to release 0.6.0, the plugin did not prevent it.
+pve rollback 110 empty $tpm
+swtpm_setup --tpm2 --tpmstate file://$M/images/$tpm >/dev/null
+pve snapshot replaced $tpm
+cp $M/images/$tpm /tmp/replaced
+rolls_back() { pve rollback 110 "$1" "$tpm" && cmp "/tmp/$1" "$M/images/$tpm"; }
+for snap in used empty replaced; do ok "a replaced TPM rolls back to $snap" rolls_back $snap; done
+ok "a full clone reads its earlier snapshot" cmp /tmp/used "$(pve path used $tpm)"
+pve delsnapshot used $tpm
+ok "which Proxmox can delete" says "has no snapshot" pve rollback 110 used $tpm
+truncate -s 8M $M/images/$tpm
+ok "a larger disk inherits none" says "has no snapshot" pve rollback 110 empty $tpm
+
 is "a template is made without a word" "$(pve template $ct 2>&1)" ""
 said=$(pve free ${ct/vm-/base-} 2>&1)
 is "and removed" "${said%% until *}" "vms:${ct/vm-/base-} is in the trash"

@@ -44,6 +44,9 @@ const VacatedPoolSuffix = pool.VacatedSuffix
 // MovePool gives a named pool of this node the empty directory path. Its replicas then move there, and stay in
 // service. Until they have, the old directory is a pool whose name ends with VacatedPoolSuffix. The caller checks
 // that path has a file system of its own.
+//
+// If the pool has that directory already, nothing changes. If path is its old directory, the move is reversed, even
+// while the new one is unavailable.
 func (n *Node) MovePool(ctx context.Context, name, path string) error {
 	err := n.supervisor.MovePool(ctx, name, path, n.placement.NewDiskCheck(ctx, name, nil, placement.CheckDiskForMove))
 	if err == nil {
@@ -95,7 +98,11 @@ func (n *Node) Pools() (all []PoolStatus) {
 		return nil
 	}
 	for _, p := range n.pools.List() {
-		all = append(all, n.space.StatusOf(p))
+		ps := n.space.StatusOf(p)
+		if to := n.pools.SuccessorOf(p); to != nil {
+			ps.MovesTo = to.Name
+		}
+		all = append(all, ps)
 	}
 	return all
 }

@@ -62,8 +62,8 @@ func poolEvents() []Event {
 		{
 			Name: "pool-move-failed", ID: "f54fecbcc5654e6d9a3a0d4d5f934efa", Level: slog.LevelWarn,
 			Text:    "A replica cannot move to another pool",
-			Meaning: "It stays in service in its old pool. The node tries again every minute.",
-			Next:    "Fix the cause, or give the volume its old pool again with trinas volume set.",
+			Meaning: "It stays in its old pool, and in service if that is available. The node tries again every minute.",
+			Next:    "Fix the cause, or cancel the move as trinas health advises.",
 		},
 	}
 }

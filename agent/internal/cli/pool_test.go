@@ -49,6 +49,8 @@ func TestPool(t *testing.T) {
 		{"pool add hdd " + dir, "Node n1 has pool hdd"},
 		{"pool add hdd " + dir + " --json", `"file_system": "tmpfs"`},
 		{"pool add other " + disk + "/other", "error: directory " + disk + "/other for pool other: it is on the same file system as pool hdd"},
+		{"pool move hdd " + dir, "Pool hdd is in " + dir + " already"},
+		{"pool move hdd " + disk + "/other", "error: directory " + disk + "/other for pool hdd: it is on the same file system as pool hdd"},
 		{"pool rebuild hdd", "error: pool hdd on node n1 is in service"},
 		{"volume create bulk --pool hdd", "Its replicas are in pool hdd"},
 		{"volume show bulk --json", `"trash": "3d"`},

@@ -53,7 +53,11 @@ func (d *daemon) MovePool(ctx context.Context, name string, dir control.PoolDir)
 	if err != nil {
 		return control.Pool{}, err
 	}
-	return d.withPoolDir(ctx, node, name, dir, node.Pools(), func(path string) error { return node.MovePool(ctx, name, path) })
+	// The pool's own directories are allowed: the command is repeated, or reverses a move.
+	others := slices.DeleteFunc(node.Pools(), func(p replica.PoolStatus) bool {
+		return p.Path == filepath.Clean(dir.Path) && (p.Name == name || p.MovesTo == name)
+	})
+	return d.withPoolDir(ctx, node, name, dir, others, func(path string) error { return node.MovePool(ctx, name, path) })
 }
 
 // RemovePool implements control.PoolAgent.

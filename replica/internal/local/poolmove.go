@@ -162,6 +162,7 @@ func (sv *Supervisor) move(ctx context.Context, g *Replica, m *poolMove) error {
 		defer sv.mu.Unlock()
 		m.tempDir = ""
 		to.NeedsPurge.Store(true)
+		g.Pool.NeedsPurge.Store(true) // it has the copy if MovePool has exchanged the two
 	}()
 	c, err := sv.beginCopy(ctx, g, to, dir.Sub(m.tempDir))
 	if err != nil {

@@ -30,6 +30,9 @@ func (sv *Supervisor) RemovePool(ctx context.Context, name string) error {
 				users = append(users, v.Name)
 			}
 		}
+		if old := sv.Pools.Vacating(name); len(users) > 0 && old != nil {
+			return fmt.Errorf("pool %s on node %s is moving: to give up its new disk, run trinas pool move %[1]s %[3]s", name, sv.Name, old.Path())
+		}
 		if p := sv.Pools.Named(name); len(users) > 0 && p != nil && !p.IsDefault() {
 			return fmt.Errorf("pool %s on node %s is used by volume %s: move each to another pool (trinas volume set VOLUME --pool POOL) "+
 				"or its replica to another node (trinas volume move), or delete it", name, sv.Name, strings.Join(users, ", "))

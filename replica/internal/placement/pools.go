@@ -116,6 +116,9 @@ func (p *Planner) CheckPoolMove(g *local.Replica, to status.PoolStatus, needByte
 	st := p.Status(p.Peers.GatherQuickly(p.Context()))
 	switch next := status.NextToChangePool(&st, volume.ID(g.ID), to.Name); next {
 	case p.Name:
+		if to.TotalBytes == 0 { // as when its disk has just gone away
+			return status.MoveWaits("the free space of pool " + to.Name + " is unknown")
+		}
 		return adviseSpace(checkSpace(to, next, needBytes, forMove))
 	case "":
 		return status.MoveWaits("the volume's replicas are changing")

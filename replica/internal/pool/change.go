@@ -170,52 +170,6 @@ func (s *Set) prepareEmpty(old datadir.Pool, path string, checkSpace func(disk.F
 	})
 }
 
-// VacatedSuffix ends the name of the pool that Move leaves in the old directory.
-const VacatedSuffix = "-old"
-
-// Move gives an available pool a new, empty directory at path. The old one becomes a pool whose name ends with
-// VacatedSuffix. around has to call commit, which makes that change, while no replica is open in the pool.
-func (s *Set) Move(ctx context.Context, name, path string, checkSpace func(disk.FS) error, around func(p *Pool, commit func() error) error) error {
-	unlock, err := s.lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	p, err := s.find(name)
-	if err != nil {
-		return err
-	}
-	old, _ := s.placeOf(name)
-	vacated := datadir.Pool{Name: name + VacatedSuffix, Path: old.Path, Dir: old.Dir}
-	if _, err := p.Dir(); err != nil {
-		return fmt.Errorf("%w; if its disk is lost, use trinas pool rebuild", err)
-	}
-	if s.Named(vacated.Name) != nil || s.IsVacating(p) {
-		return fmt.Errorf("node %s has pool %s, so an earlier move may not have ended: see trinas pool list", s.Name, strings.TrimSuffix(name, VacatedSuffix)+VacatedSuffix)
-	}
-	if err := s.checkNew(vacated.Name); err != nil {
-		return fmt.Errorf("the old directory needs a pool of its own during the move: %w", err)
-	}
-	place, err := s.prepareEmpty(old, path, checkSpace)
-	if err != nil {
-		return err
-	}
-	if err := around(p, func() error { return s.commit(ctx, vacated, place) }); err != nil {
-		return err
-	}
-	p.ReadErrors.MoveTo(s.Named(vacated.Name).ReadErrors)
-	s.Log.Info("a pool was added", "event", "pool-added", "pool", name, "path", path)
-	return nil
-}
-
-// IsVacating reports whether a pool is the old directory of one that has moved. Its subdirectory still has that
-// pool's name.
-func (s *Set) IsVacating(p *Pool) bool {
-	name, isOld := strings.CutSuffix(p.Name, VacatedSuffix)
-	place, _ := s.placeOf(p.Name)
-	return isOld && strings.HasPrefix(place.Dir, datadir.PoolDirPrefix(s.Identity(), name))
-}
-
 // CheckReplace returns the path of a named pool, or an error unless the pool is unavailable.
 func (s *Set) CheckReplace(name string) (path string, err error) {
 	p, err := s.find(name)
@@ -270,11 +224,19 @@ func (s *Set) prepare(name, path string, accept func(parent disk.FS, dir string)
 
 // commit attaches prepared places, and records them in the identity, all at once.
 func (s *Set) commit(ctx context.Context, places ...datadir.Pool) error {
-	named, dirs := slices.Clone(s.Identity().Pools), make([]*Dir, len(places))
+	dirs := make([]*Dir, len(places))
 	for i, place := range places {
 		if dirs[i] = s.openDir(place); dirs[i].guard.failure() != nil {
 			return fmt.Errorf("%w; check that disk, or choose another", dirs[i].guard.failure())
 		}
+	}
+	return s.commitDirs(ctx, places, dirs)
+}
+
+// commitDirs is commit with the directory of each place, which may have failed.
+func (s *Set) commitDirs(ctx context.Context, places []datadir.Pool, dirs []*Dir) error {
+	named := slices.Clone(s.Identity().Pools)
+	for _, place := range places {
 		named = append(without(named, place.Name), place)
 	}
 	slices.SortFunc(named, func(a, b datadir.Pool) int { return strings.Compare(a.Name, b.Name) })

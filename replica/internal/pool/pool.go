@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/disk"
@@ -42,6 +43,9 @@ type Pool struct {
 	// NeedsSweep and NeedsPurge are set whenever the pool is attached. Package local then looks for the
 	// remains of former replicas, and deletes them.
 	NeedsSweep, NeedsPurge atomic.Bool
+	// LostAt is when package local gives up the unavailable old directory of a moved pool, by the node's clock.
+	// Only the goroutine that moves replicas uses it.
+	LostAt time.Duration
 
 	dir    atomic.Pointer[Dir]
 	ctx    context.Context // ends when the pool is removed, or the node closes
@@ -54,6 +58,7 @@ type Dir struct {
 	path   string              // as the admin has given it
 	guard  *guard              // nil for the default pool
 	health *diskhealth.Monitor // its pool's
+	former *Dir                // the same failed directory under another pool's name, whose calls may still hang
 }
 
 // ListUnlessStalled is List for a caller that also serves other pools. It returns an *Unavailable as soon as the
@@ -107,9 +112,10 @@ func (p *Pool) Dir() (*Dir, error) {
 }
 
 // IsBusy reports whether a call to a named pool's disk is in flight.
-func (p *Pool) IsBusy() bool {
-	g := p.dir.Load().guard
-	return g != nil && g.inFlight.Load() > 0
+func (p *Pool) IsBusy() bool { return p.dir.Load().isBusy() }
+
+func (d *Dir) isBusy() bool {
+	return d.guard != nil && d.guard.inFlight.Load() > 0 || d.former != nil && d.former.isBusy()
 }
 
 // attach gives the pool another directory, unless it no longer has old.

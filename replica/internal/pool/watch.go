@@ -102,7 +102,7 @@ func (g *guard) check(mustProbe bool) (probed bool, err error) {
 // reattach makes one attempt to attach an unavailable pool, and returns the pool's failure.
 func (s *Set) reattach(p *Pool) error {
 	old := p.dir.Load()
-	if place, known := s.placeOf(p.Name); known && old.guard.failure() != nil && old.guard.inFlight.Load() == 0 {
+	if place, known := s.placeOf(p.Name); known && old.guard.failure() != nil && !old.isBusy() {
 		p.attach(old, s.openDir(place)) // Replace may have given the pool another directory meanwhile
 	}
 	_, err := p.Dir()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"trinas/replica/cluster"
 	"trinas/replica/text"
@@ -30,7 +31,13 @@ type PoolStatus struct {
 	Stalled bool   `json:"stalled,omitempty"`
 	// RequestMs is the time that the disk has lately taken for a request. It is 0 for an idle or fast one.
 	RequestMs int64 `json:"request_ms,omitempty"`
+	// MovesTo names the pool whose old directory this is, during trinas pool move. Release 0.6.0 does not report it.
+	MovesTo string `json:"moves_to,omitempty"`
 }
+
+// OldDiskTimeout is how long a pool's move waits for its unavailable old disk, before the remaining replicas are
+// rebuilt from the other nodes.
+const OldDiskTimeout = 10 * time.Minute
 
 // PoolMove describes a replica that is in another pool than its volume's.
 type PoolMove struct {
@@ -130,6 +137,12 @@ func (l *Problems) addPools(n *NodeStatus) {
 			continue
 		}
 		refill := fmt.Sprintf("mount an empty one at %s and run trinas pool rebuild %s on %s", p.Path, p.Name, n.Name)
+		if p.MovesTo != "" {
+			refill = fmt.Sprintf("wait %s: the node then rebuilds its replicas in pool %s, or trinas events says why it cannot",
+				text.ExactDuration(OldDiskTimeout), p.MovesTo)
+		} else if back := n.moveBackAdvice(p.Name); back != "" {
+			refill += ", or " + back
+		}
 		switch {
 		case p.Unavailable != "":
 			l.Add(PoolFailed, object, "repair or mount its disk; if that is lost, "+refill,
@@ -143,6 +156,16 @@ func (l *Problems) addPools(n *NodeStatus) {
 				"the disk of pool %s on %s has read errors: %s since the agent started", p.Name, n.Name, unreadableSectors(p.ReadErrors))
 		}
 	}
+}
+
+// moveBackAdvice says how to reverse the move of a pool to another disk, or returns "" if that is not possible.
+func (n NodeStatus) moveBackAdvice(pool string) string {
+	for _, old := range n.PoolList() {
+		if old.MovesTo == pool && old.Unavailable == "" {
+			return fmt.Sprintf("return to the old disk with trinas pool move %s %s on %s", pool, old.Path, n.Name)
+		}
+	}
+	return ""
 }
 
 // addMissingPool reports the nodes that could take the place of a volume's lost replica, if none of them has
@@ -170,15 +193,23 @@ func (l *Problems) addMissingPool(st *Status, v *VolumeStatus) {
 }
 
 // addPoolMove reports a replica whose move to another pool has failed, or makes no progress.
-func (l *Problems) addPoolMove(v *VolumeStatus, r ReplicaStatus) {
+func (l *Problems) addPoolMove(st *Status, v *VolumeStatus, r ReplicaStatus) {
 	if m := r.PoolMove; m != nil && m.Stuck {
 		l.Add(PoolMoveStuck, Object{Nodes: r.Node, Volume: v.Name},
 			"limit the writes of its guests for a while (trinas top shows them), or raise resync.rate on that node; the move then continues",
 			"the replica of volume %s on %s does not get to pool %s, because its guests write faster than it is copied", v.Name, r.Node, m.To)
 	}
 	if m := r.PoolMove; m != nil && m.Failure != "" {
-		l.Add(PoolMoveFailed, Object{Nodes: r.Node, Volume: v.Name},
-			fmt.Sprintf("fix that cause, and it continues within a minute; or cancel it with trinas volume set %s --pool %s", v.Name, cmp.Or(r.Pool, cluster.DefaultPool)),
+		n := st.node(r.Node)
+		from, _ := n.Pool(r.Pool)
+		cancel := fmt.Sprintf("cancel it with trinas volume set %s --pool %s", v.Name, cmp.Or(from.MovesTo, r.Pool, cluster.DefaultPool))
+		if from.MovesTo == m.To {
+			if to, _ := n.Pool(m.To); to.Unavailable != "" || from.Unavailable != "" {
+				return // addPools reports the cause
+			}
+			cancel = n.moveBackAdvice(m.To)
+		}
+		l.Add(PoolMoveFailed, Object{Nodes: r.Node, Volume: v.Name}, "fix that cause, and it continues within a minute; or "+cancel,
 			"the replica of volume %s on %s cannot move to pool %s: %s", v.Name, r.Node, m.To, m.Failure)
 	}
 }

@@ -254,7 +254,7 @@ func (l *Problems) addVolume(st *Status, v *VolumeStatus) {
 		case v.Primary != "" && r.State != UpToDate && st.node(r.Node).Connected:
 			l.Add(ReplicaBehind, replica, "stop no other node until trinas status shows it UpToDate", "%s", st.faultOf(v, st.node(r.Node)).sentence)
 		}
-		l.addPoolMove(v, r)
+		l.addPoolMove(st, v, r)
 		if r.Damaged > 0 {
 			l.Add(ReplicaDamaged, replica, fmt.Sprintf("check that disk, then trinas verify %s --repair", v.Name),
 				"the replica of volume %s on %s has %d damaged ranges", v.Name, r.Node, r.Damaged)

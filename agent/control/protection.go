@@ -83,22 +83,8 @@ type GuestProtection struct {
 	Volumes []string `json:"volumes,omitempty"`
 	// LeftOut has the keys of the disks that the admin has excluded from its points.
 	LeftOut []string `json:"left_out,omitempty"`
-	// NewestManualPoint is set by GET /v1/protection. NewestPoint counts only scheduled points.
+	// NewestManualPoint is separate, because NewestPoint counts only scheduled points.
 	NewestManualPoint time.Time `json:"newest_manual_point,omitzero"`
-}
-
-// summarizePoints sets each guest's NewestManualPoint, and drops its Points unless keep is set.
-func summarizePoints(guests []GuestProtection, keep bool) {
-	for i, g := range guests {
-		for _, point := range g.Points {
-			if point.Manual {
-				guests[i].NewestManualPoint = point.Time
-			}
-		}
-		if !keep {
-			guests[i].Points = nil
-		}
-	}
 }
 
 // Point is the state of all of a guest's disks at one moment.

@@ -16,13 +16,7 @@ func (s *Server) protector() (Protector, error) {
 func (s *Server) protectionRoutes(mux *http.ServeMux) {
 	s.pointRoutes(mux)
 	serve(mux, getProtection, s.protector, func(p Protector, r request, _ none) (Protection, error) {
-		all, err := p.Protection(r.ctx, r.query.Get("volume"), r.query.Get("guest"), true)
-		keep := r.query.Get("points") == "1"
-		for _, v := range all.Volumes {
-			summarizePoints(v.Guests, keep)
-			summarizePoints(v.Former, keep)
-		}
-		return all, err
+		return p.Protection(r.ctx, r.query.Get("volume"), r.query.Get("guest"), r.query.Get("points") == "1")
 	})
 	serve(mux, postProtect, s.protector, func(p Protector, r request, in ProtectRequest) (none, error) {
 		return none{}, p.Protect(r.ctx, r.name, in)

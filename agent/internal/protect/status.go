@@ -114,6 +114,9 @@ func (v guestVolume) describeGuest(inv inventory, g holder, failure string, poin
 		status.NewestPoint = scheduled[len(scheduled)-1].Time
 	}
 	for _, p := range g.points {
+		if p.Manual {
+			status.NewestManualPoint = p.Time
+		}
 		if points {
 			p.Expires = v.expiryOfPoint(p)
 			status.Points = append(status.Points, p.Point)

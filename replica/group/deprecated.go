@@ -99,3 +99,14 @@ func (g *Group) HasFreeSpace(node uint64) bool {
 func (g *Group) Writable(node uint64) bool {
 	return g.Fast(node) && g.space.reported[node]&(HoldsBack|NoWrites) == HoldsBack
 }
+
+// ShortfallBytes returns how much space must be freed before a write fits, if that is so only because a
+// member is absent. Otherwise it returns 0. It is called on the leader.
+//
+// Deprecated: Use Headroom.
+func (g *Group) ShortfallBytes() uint64 {
+	if g.SpareBytes() <= largestWriteBytes {
+		return 0
+	}
+	return uint64(max(0, largestWriteBytes+1-g.Headroom().PresentBytes))
+}

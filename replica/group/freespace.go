@@ -48,6 +48,17 @@ func (g *Group) DiskBytesLeft() uint64 { return g.space.diskBytes() }
 // full disk on this node alone, and the absence of a member. It is called on the leader.
 func (g *Group) SpareBytes() uint64 { return g.space.spareBytes() }
 
-// ShortfallBytes returns how much space must be freed before a write fits, if that is so only because a
-// member is absent. Otherwise it returns 0. It is called on the leader.
-func (g *Group) ShortfallBytes() uint64 { return g.space.shortfallBytes() }
+// Headroom is the free space beyond the reserve on the data disks of a majority. It is negative within the
+// reserve. It ignores the quota and the logs.
+type Headroom struct {
+	PresentBytes  int64  // among the members that answer
+	CompleteBytes int64  // if each member whose space is unknown had plenty
+	Node          uint64 // the member whose disk determines PresentBytes
+}
+
+// Headroom is valid on the leader.
+func (g *Group) Headroom() Headroom {
+	reserve := int64(g.space.reserveBytes)
+	return Headroom{PresentBytes: int64(g.space.majorityDataBytes.Load()) - reserve,
+		CompleteBytes: int64(g.space.completeDataBytes.Load()) - reserve, Node: g.space.limitingNode.Load()}
+}

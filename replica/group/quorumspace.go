@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"time"
 
 	"go.etcd.io/raft/v3/quorum"
@@ -85,11 +86,12 @@ func (s *spaceRules) update() {
 	}
 	s.majorityDataBytes.Store(ofMajority(func(node uint64) uint64 { return freeSpaceOf(node).Bytes() }))
 	s.completeDataBytes.Store(ofMajority(func(node uint64) uint64 {
-		if !answers(node) {
-			return s.mostFreeBytes(own)
+		if !s.isMeasured(node) {
+			return unknownBytes
 		}
 		return freeSpaceOf(node).Bytes()
 	}))
+	s.limitingNode.Store(s.nodeWith(s.majorityDataBytes.Load()))
 	all := FreeSpace(ofMajority(func(node uint64) uint64 { return freeSpaceOf(node).usableBytes() })) &^ FreeSpaceFlags
 	for _, lack := range [...]FreeSpace{FewFiles, NoWrites} {
 		if s.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 { return uint64(^freeSpaceOf(node) & lack) })) == 0 {
@@ -129,11 +131,20 @@ func (s *spaceRules) leastFreeSpace(own FreeSpace) FreeSpace {
 	return least
 }
 
-// mostFreeBytes returns the largest free space among the responding members.
-func (s *spaceRules) mostFreeBytes(own FreeSpace) uint64 {
-	most := own.Bytes()
-	for _, r := range s.reported {
-		most = max(most, r.Bytes())
+// unknownBytes stands for free space that no measurement limits.
+const unknownBytes = 1 << 60
+
+// isMeasured reports whether a member's free space is known. That of a witness follows from the others.
+func (s *spaceRules) isMeasured(node uint64) bool {
+	return s.reported[node] != 0 || (node == s.self || s.host.IsWitness(node)) && s.measured() != 0
+}
+
+// nodeWith returns a member that has reported that many free bytes, or else this node.
+func (s *spaceRules) nodeWith(freeBytes uint64) (found uint64) {
+	for node, r := range s.reported {
+		if r.Bytes() == freeBytes {
+			found = max(found, node)
+		}
 	}
-	return most
+	return cmp.Or(found, s.self)
 }

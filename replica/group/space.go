@@ -29,9 +29,10 @@ type spaceRules struct {
 	majority atomic.Uint64 // as leader: the free space that a majority has
 	// majorityDataBytes is the same for the data disks alone, whether or not the logs have space.
 	majorityDataBytes atomic.Uint64
-	// completeDataBytes is majorityDataBytes if each absent member had as much as the best one that answers.
+	// completeDataBytes is majorityDataBytes if each member whose space is unknown had plenty.
 	completeDataBytes atomic.Uint64
-	majorityMayFit    atomic.Bool // see mayHaveAmpleMajority
+	limitingNode      atomic.Uint64 // the member that has majorityDataBytes
+	majorityMayFit    atomic.Bool   // see mayHaveAmpleMajority
 	// shortSince is when an operation first met a shortage that writePatience bounds, or 0.
 	shortSince atomic.Int64
 }
@@ -137,13 +138,6 @@ func (s *spaceRules) mayPass() bool {
 const largestWriteBytes = volume.MaxIOBytes + 2*blockBytes
 
 func (s *spaceRules) spareBytes() uint64 { return s.spareOf(s.completeDataBytes.Load()) }
-
-func (s *spaceRules) shortfallBytes() uint64 {
-	if s.spareBytes() <= largestWriteBytes {
-		return 0
-	}
-	return beyond(s.reserveBytes+largestWriteBytes+1, s.majorityDataBytes.Load())
-}
 
 // spareOf returns how much of the data disks' free space the volume may use.
 func (s *spaceRules) spareOf(freeBytes uint64) uint64 {

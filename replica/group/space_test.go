@@ -86,3 +86,26 @@ func TestSpace_OfMajority(t *testing.T) {
 		}
 	}
 }
+
+// Goal: only the measured data disks of a majority make a volume short of space.
+func TestSpace_UnknownIsNotFull(t *testing.T) {
+	const full, ample = HoldsBack, 500<<20 | HoldsBack
+	for _, c := range []struct {
+		what  string
+		own   FreeSpace
+		told  map[uint64]FreeSpace
+		lost  map[uint64]bool
+		short bool
+	}{
+		{"two are full", full, map[uint64]FreeSpace{2: full, 3: ample}, nil, true},
+		{"one is lost", ample, map[uint64]FreeSpace{2: full}, map[uint64]bool{3: true}, false},
+		{"one has not reported to a full leader", full, map[uint64]FreeSpace{2: ample}, nil, false},
+		{"a full leader has lost the others", full, nil, map[uint64]bool{2: true, 3: true}, false},
+		{"the leader has no measurement", 0, map[uint64]FreeSpace{2: full, 3: ample}, nil, false},
+		{"the logs are full", ample | NoWrites, map[uint64]FreeSpace{2: ample | NoWrites, 3: ample}, nil, false},
+	} {
+		if got := newSpaceRules(c.own, c.told, c.lost, quorum.JointConfig{{1: {}, 2: {}, 3: {}}}).spareBytes(); (got == 0) != c.short {
+			t.Errorf("%s: %d bytes are spare", c.what, got)
+		}
+	}
+}

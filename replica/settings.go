@@ -82,8 +82,8 @@ func (n *Node) SetTrash(ctx context.Context, name string, keep time.Duration) er
 // TrashTime returns how long a volume keeps removed disks, or 0 if its trash is off.
 func (n *Node) TrashTime(id volume.ID) time.Duration { return n.expiry.TrashTime(id) }
 
-// RefusesPoints reports whether a volume that this node leads is so short of space that it would
-// delete a new restore point again.
+// RefusesPoints reports whether a volume that this node leads is so full that a new restore point would
+// push out older ones.
 func (n *Node) RefusesPoints(id volume.ID) bool { return n.expiry.RefusesPoints(id) }
 
 // Settings returns a volume's settings as this node knows them. The caller must not change them.

@@ -34,9 +34,9 @@ func protectionEvents() []Event {
 		{
 			Name: "space-released", ID: "f9816420a1b44582930993e80e44fff6", Level: slog.LevelWarn,
 			Text: "Trash or restore points were deleted for lack of space",
-			Meaning: "The volume had less than 15 % free space. The oldest trash is deleted first, and then " +
-				"the oldest restore points, so that guests can continue to write. Below 5 %, the points that " +
-				"a mirror holds follow.",
+			Meaning: "Guests had run out of space, or were about to. The oldest trash is deleted first, then the " +
+				"oldest restore points, and then the points that a mirror holds. Those that would free " +
+				"nothing are kept.",
 			Next: "See what uses the space with trinas df. trinas protect VOLUME --when-full pause keeps " +
 				"restore points, and lets guests pause instead.",
 		},

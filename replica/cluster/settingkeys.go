@@ -12,6 +12,8 @@ const (
 	PoolSetting = "pool"
 	// WhenFullSetting, with the value replica.KeepPoints, keeps restore points although space is short.
 	WhenFullSetting = "when-full"
+	// ReleasedSetting records the last deletions for lack of space.
+	ReleasedSetting = "released"
 
 	// PointsSetting is the volume's schedule of restore points.
 	PointsSetting = "points"

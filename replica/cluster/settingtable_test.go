@@ -9,7 +9,7 @@ import (
 
 // Goal: each row can be a flag, replaces no other setting, and accepts the values that it shows.
 func TestAdminSettings_Rows(t *testing.T) {
-	taken := map[string]bool{WhenFullSetting: true, PointsSetting: true, "quota": true, "force": true, "json": true, "socket": true, "volume": true, "help": true}
+	taken := map[string]bool{WhenFullSetting: true, ReleasedSetting: true, PointsSetting: true, "quota": true, "force": true, "json": true, "socket": true, "volume": true, "help": true}
 	for _, r := range AdminSettings() {
 		if !regexp.MustCompile(`^[a-z]+(-[a-z]+)*$`).MatchString(r.Key) || taken[r.Key] {
 			t.Errorf("key %q is no name of a flag, or is taken", r.Key)

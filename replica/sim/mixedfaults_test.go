@@ -262,10 +262,11 @@ func (m *mixed) stall(length time.Duration, ids ...uint64) {
 }
 
 // awaitHealthy waits up to a minute for a node to report no problem, except for a disk's earlier read
-// errors, which stay listed for a week, and for a move that an earlier fault has made fail.
+// errors, which stay listed for a week, and for a failed move or a deletion that an earlier fault has caused.
 func (m *mixed) awaitHealthy(node uint64) {
 	matters := func(p replica.Problem) bool {
-		return (p.Check != "disk-errors" || !m.hadBadSectors.Load()) && (p.Check != "pool-move-failed" || !m.pools.hadTrouble.Load())
+		return (p.Check != "disk-errors" || !m.hadBadSectors.Load()) && (p.Check != "pool-move-failed" || !m.pools.hadTrouble.Load()) &&
+			(p.Check != "space-released" || !m.wasShort.Load())
 	}
 	for end := time.Now().Add(time.Minute); slices.ContainsFunc(m.c.status(node).Health.Problems, matters); time.Sleep(250 * time.Millisecond) {
 		if time.Now().After(end) {

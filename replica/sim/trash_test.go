@@ -140,12 +140,12 @@ func TestTrash_GivesWay(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			g.expect("0.raw trash", "1.raw trash", "2.raw trash")
-			if errno := writer.write("a.raw", 20*mib); errno != volume.OK {
+			if errno := writer.write("a.raw", 35*mib); errno != volume.OK {
 				t.Fatalf("%s: errno %d", limit, errno)
 			}
 			time.Sleep(time.Minute)
 			g.expect("1.raw trash", "2.raw trash")
-			if errno := writer.write("b.raw", 85*mib); errno != volume.OK {
+			if errno := writer.write("b.raw", 70*mib); errno != volume.OK {
 				t.Errorf("%s: errno %d while the trash could give way", limit, errno)
 			}
 			g.expect()
@@ -179,18 +179,18 @@ func TestPoints_GiveWay(t *testing.T) {
 			time.Sleep(time.Minute)
 			c.limit(1, 0)
 			g.expect("a.raw user", "a.raw point=1", "a.raw point=2", "a.raw point=3", "t.raw trash")
-			g.write("b.raw", 18*mib)
+			g.write("b.raw", 23*mib)
 			time.Sleep(2 * time.Minute)
 			if pause {
 				g.expect("a.raw user", "a.raw point=1", "a.raw point=2", "a.raw point=3")
 			} else {
 				g.expect("a.raw user", "a.raw point=2", "a.raw point=3")
 			}
-			if errno := g.write("c.raw", 25*mib); (errno == volume.ENOSPC) != pause {
+			if errno := g.write("c.raw", 20*mib); (errno == volume.ENOSPC) != pause {
 				t.Errorf("pause %t: errno %d", pause, errno)
 			}
 			if time.Sleep(2 * time.Minute); !pause {
-				g.expect("a.raw user")
+				g.expect("a.raw user", "a.raw point=3") // the file still has all blocks of that point
 			}
 		})
 	}

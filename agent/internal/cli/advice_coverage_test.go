@@ -63,6 +63,7 @@ var adviceExceptions = map[string]string{
 	"replica-missing":         "a node must die at one moment of a rebuild, which needs virtual time: TestCluster_RebuildElsewhere",
 	"replica-slow":            onlyShows,
 	"restart-fails":           "its commands, such as chmod, answer refusals that only the user and the sandbox of the unit meet, as in make boot",
+	"space-released":          "its commands only show what is left, and the problem ends after a day",
 	"split":                   "trinas status only shows the steps, and a partition needs network namespaces: TestSurvive_OnlyACable",
 	"sync-disabled":           "zfs set needs ZFS, which only make zfs-test has",
 	"verify-overdue":          "it arises only after two hours: TestVerify_Overdue lets a verification end it",

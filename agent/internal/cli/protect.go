@@ -38,9 +38,10 @@ They work as in Proxmox Backup Server, with days in UTC, and may be spelled as t
 Points are taken once in the shortest of those periods, and at least daily. For "last" that is
 every 15 minutes. --every sets another interval.
 
-Points use space for every block that a guest overwrites. When the volume has less than 15 % free
-space, the oldest are deleted. With "--when-full pause" they are kept, and guests pause when the
-volume is full. Root on any node can delete all points, so they do not replace backups.`,
+Points use space for every block that a guest overwrites. When guests are about to run out of
+space, the oldest points that free some are deleted. With "--when-full pause" they are kept in all
+of a guest's volumes, and guests pause when a volume is full. Root on any node can delete all
+points, so they do not replace backups.`,
 		Example: `  trinas protect vms --keep hourly=24,daily=7
   trinas protect 100 --keep last=12,daily=7 --every 5m
   trinas protect 101 --off`,

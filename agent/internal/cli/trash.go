@@ -21,7 +21,7 @@ func (c *cli) trashCommand() *cobra.Command {
 days. That covers qm destroy, qmrestore --force and rm. "trinas restore GUEST" brings back the whole
 guest, with its configuration.
 
-The oldest trash is deleted early when the volume has less than 15 % free space. "trinas volume set
+The oldest trash is deleted early when guests are about to run out of space. "trinas volume set
 --trash" sets the time, or turns the trash on for a volume that is older than this feature.`,
 		Example: `  trinas trash list
   trinas restore 100`,

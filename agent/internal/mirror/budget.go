@@ -18,8 +18,8 @@ import (
 // This file bounds what a source can take from the mirror's site.
 
 const (
-	// minFreePercent is above the share at which a volume deletes its trash and restore points. So a
-	// source cannot push those out.
+	// minFreePercent is above the share at which a volume of any release deletes its trash and restore points.
+	// So a source cannot push those out.
 	minFreePercent = replica.LowSpacePercent + 1
 
 	// maxCopiedDisks bounds the disks in all copies of one mirror. Each is a file on every replica.

@@ -239,8 +239,8 @@ func (s *source) hold(ctx context.Context, id string, g protect.Guest) (p point,
 	})
 	for _, part := range parts {
 		v, _ := s.ByID(part.Volume)
-		if space, err := v.Space(ctx); err != nil || !hasFree(space, replica.HoldSpacePercent+1, 0) {
-			return p, cmp.Or(err, fmt.Errorf("volume %s has at most %d %% free space: see trinas df there", v.Name, replica.HoldSpacePercent+1))
+		if space, err := v.Space(ctx); err != nil || !hasFree(space, 0, volume.MaxIOBytes) {
+			return p, cmp.Or(err, fmt.Errorf("volume %s is full: see trinas df there", v.Name))
 		}
 	}
 	if err := s.pace(ctx); err != nil {

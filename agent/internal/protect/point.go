@@ -144,12 +144,12 @@ func (v guestVolume) tryPoint(ctx context.Context, g Guest, tag, kind string) (p
 	return p, nil
 }
 
-// checkCapacity refuses a point that a volume would delete again, or that would take the last layers.
+// checkCapacity refuses a point in a full volume, or one that would take the last layers.
 func (s *Service) checkCapacity(ctx context.Context, g Guest) error {
 	for _, part := range g.Parts(func(d Disk) string { return string(d.Path) }) {
 		v, _ := s.client.ByID(part.Volume)
 		if refuses, err := refusesPoints(ctx, v); err != nil || refuses {
-			return cmp.Or(err, fmt.Errorf("volume %s has less than %d %% free space", v.Name, replica.LowSpacePercent))
+			return cmp.Or(err, fmt.Errorf("volume %s is full: see trinas df %[1]s", v.Name))
 		}
 		for _, f := range part.Files {
 			if s.node.Depth(v.ID, f.File) >= maxDepth {
@@ -170,7 +170,7 @@ func refusesPoints(ctx context.Context, v store.Volume) (bool, error) {
 		space, err = v.Space(ctx)
 		return err
 	})
-	return space.FreeBytes < space.TotalBytes/100*replica.LowSpacePercent, err
+	return space.FreeBytes < 2*volume.MaxIOBytes, err
 }
 
 // deletePoints deletes points. Each ends with its first snapshot that is deleted.

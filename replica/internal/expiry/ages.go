@@ -42,7 +42,7 @@ type ages struct {
 }
 
 // Start loads the ages, and counts them until the node closes. If the file is missing or damaged, they
-// begin at zero.
+// begin at zero. It also starts the recording of deletions for space.
 func (x *Expirer) Start() {
 	var stored agesFile
 	raw, err := disk.ReadFile(x.Disk, datadir.AgesFile)
@@ -52,6 +52,7 @@ func (x *Expirer) Start() {
 		maps.Copy(x.ages.Volumes, stored.Volumes)
 	}
 	x.ages.mu.Unlock()
+	x.Every(reportEvery, x.report)
 	x.Every(countEvery, func(context.Context) {
 		x.countAges()
 		x.saveAges()

@@ -1,7 +1,7 @@
 // Package expiry deletes the snapshots that trinas took automatically. A volume's primary deletes the
-// trash when it expires. When the volume is short of space, it deletes first the trash, then restore
-// points, and then a mirror's holds. A write that lacks space waits for that (group/space.go). An
-// absent node does not make a volume short of space: only a write that waits does then (absent.go).
+// trash when it expires. It also finds the space that its guests need or are about to need (demand.go),
+// deletes the trash, restore points and mirror holds that free it (evict.go), and records them for health
+// (report.go). A write that lacks space waits for that (group/space.go).
 //
 // The package must never delete a snapshot that a user took, or a copy that a mirror has received.
 // Floor 3.
@@ -18,12 +18,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"trinas/replica/cluster"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/images"
 	"trinas/replica/internal/local"
-	"trinas/replica/text"
+	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 )
 
@@ -33,23 +32,23 @@ const (
 	// KeepPoints is the value of cluster.WhenFullSetting that exempts restore points.
 	KeepPoints = "pause"
 
-	// LowSpacePercent is the share of free space below which a volume is short of space. It is large
-	// because the merges that follow the deletion of points free space slowly.
+	// LowSpacePercent is the share of free space below which health warns. Agents up to release 0.6.0 delete
+	// the trash and restore points below it.
 	LowSpacePercent = 15
-	// HoldSpacePercent replaces it for holds. Each keeps little, and losing one costs a comparison of
-	// the whole disk.
+	// HoldSpacePercent is the share below which those agents delete holds.
 	HoldSpacePercent = 5
-	leastSpareBytes  = 2 * volume.MaxIOBytes
-	// pointsShare is the fraction of all points, the oldest, that is deleted in one round.
-	pointsShare = 8
 
 	expireEvery = 30 * time.Second
-	// shortFor is how long a shortage must have lasted. A new primary knows the free space by then.
-	shortFor = time.Second
+	roundLimit  = 5 * time.Minute
+	// evictEvery is the least pause between two plans for a volume. After a slow plan, the pause is
+	// evictPauseFactor times its duration, up to capacityMemory.
+	evictEvery       = time.Second
+	evictPauseFactor = 4
+	// futileFor is how long writes fail at once after a plan that could not help them. It is short, because
+	// the admin's next step may be to remove a disk, which adds to the trash.
+	futileFor = 2 * time.Second
 	// releaseSettle is how long the space of a deletion may take to show up as free.
 	releaseSettle = 30 * time.Second
-	// blockedSettle replaces it for merges, once the volume has no free space at all.
-	blockedSettle = 5 * time.Second
 )
 
 // release is the state of these deletions for one volume. Times are on the node's clock.
@@ -57,17 +56,20 @@ type release struct {
 	running atomic.Bool
 	last    atomic.Int64 // when something was last deleted for lack of space; 0: never
 	seen    atomic.Int64 // when a waiting write last saw something to delete; 0: never
-	waited  atomic.Int64 // when a write of this volume last waited for space; 0: never
+	futile  atomic.Int64 // when the last plan ended, if it could not help a waiting write; otherwise 0
 
 	// Only the holder of running uses these.
 	expiredAt  time.Duration
-	shortSince time.Duration // 0: not short
-	capacity   uint64        // used and spare bytes before the last deletion
+	evictAfter time.Duration
+
+	mu     sync.Mutex
+	demand demand
 }
 
-// Images deletes snapshots through the volume's log.
+// Images lists the snapshots of any volume, and deletes them through the volume's log.
 type Images interface {
 	ChangeTogether(ctx context.Context, v volume.ID, kind volume.Kind, name string, files []volume.FileRef) error
+	SnapshotsNamed(ctx context.Context, id volume.ID, prefix string) ([]volume.NamedSnapshot, error)
 	CloseSnapshots(ctx context.Context, volumeName string, v volume.ID)
 }
 
@@ -77,13 +79,16 @@ type Config struct {
 	Cluster  *catalog.Catalog
 	Replicas *local.Table
 	Images   Images
+
+	ChangeSetting func(ctx context.Context, volume, key, value string) error
 }
 
 // Expirer deletes automatic snapshots of the volumes that this node leads.
 type Expirer struct {
 	Config
-	releases releases
-	ages     ages
+	releases   releases
+	ages       ages
+	unreported unreported
 }
 
 // New returns an expirer that has deleted nothing yet.
@@ -118,33 +123,33 @@ func (all *releases) keepOnly(isOpen func(*local.Replica) bool) {
 }
 
 func (r *release) isRecent(now time.Duration) bool {
-	last := r.last.Load()
-	return last != 0 && now-time.Duration(last) < releaseSettle
+	return within(time.Duration(r.last.Load()), now, releaseSettle)
 }
 
 // Step starts a round for each volume that this node leads. Call it periodically.
 func (x *Expirer) Step(ctx context.Context) {
 	x.releases.keepOnly(func(g *local.Replica) bool { return x.Replicas.Get(g.ID) == g })
+	poolBytes := map[*pool.Pool]int64{}
 	for _, g := range x.Replicas.List() {
-		r := x.releases.of(g)
-		if g.Volume == nil || !r.running.CompareAndSwap(false, true) {
+		if g.Volume == nil {
 			continue
 		}
-		now := x.Clock()
-		short := g.Leads() && g.Volume.Layered() && x.shortage(g) > 0
-		if r.shortSince = cmp.Or(r.shortSince, now); !short {
-			r.shortSince = 0
+		if _, known := poolBytes[g.Pool]; !known {
+			poolBytes[g.Pool] = x.poolBytes(g.Pool)
 		}
-		expire := g.Leads() && g.Volume.Layered() && now-r.expiredAt >= expireEvery
-		evict := short && now-r.shortSince >= shortFor && x.hasExpendable(g, g.SpareBytes())
-		forWrite := !evict && g.Leads() && r.blocksWrite(now) && g.ShortfallBytes() > 0
-		if !expire && !evict && !forWrite {
+		r, short, now := x.releases.of(g), x.observe(g, poolBytes[g.Pool]), x.Clock()
+		if !g.Leads() || !r.running.CompareAndSwap(false, true) {
+			continue
+		}
+		expire := g.Volume.Layered() && now-r.expiredAt >= expireEvery
+		evict := short.wantedBytes > 0 && now >= r.evictAfter
+		if !expire && !evict {
 			r.running.Store(false)
 			continue
 		}
 		x.Go(func() {
 			defer r.running.Store(false)
-			ctx, cancel := context.WithTimeout(ctx, releaseSettle)
+			ctx, cancel := context.WithTimeout(ctx, roundLimit)
 			defer cancel()
 			if g.CatchUp(ctx) != nil {
 				return
@@ -154,79 +159,69 @@ func (x *Expirer) Step(ctx context.Context) {
 				x.expireTrash(ctx, g)
 			}
 			if evict {
-				r.shortSince = 0
-				x.evict(ctx, g, x.shortage(g), g.SpareBytes())
-			}
-			if forWrite {
-				x.evictForWrite(ctx, g)
+				futile := x.evict(ctx, g, short)
+				r.notePlan(now, x.Clock(), futile)
 			}
 		})
 	}
 }
 
-// lacking returns how many bytes a volume must free to have LowSpacePercent free.
-func lacking(used, spare uint64) uint64 {
-	want := max((used+spare)/100*LowSpacePercent, leastSpareBytes)
-	return want - min(want, spare)
-}
-
-// shortage is lacking for a volume that this node leads. Space that was freed recently counts as
-// spare, even if the file systems have not reported it yet.
-func (x *Expirer) shortage(g *local.Replica) uint64 {
-	used, spare := g.Volume.UsedBytes(), g.SpareBytes()
-	if r := x.releases.of(g); r.isRecent(x.Clock()) && spare >= leastSpareBytes {
-		spare = max(spare, r.capacity-min(r.capacity, used))
+func (r *release) notePlan(began, ended time.Duration, futile bool) {
+	r.evictAfter = ended + min(max(evictEvery, evictPauseFactor*(ended-began)), capacityMemory)
+	if futile {
+		r.futile.Store(int64(ended))
+	} else {
+		r.futile.Store(0)
 	}
-	return lacking(used, spare)
 }
 
-// RefusesPoints reports whether a volume that this node leads is so short of space that it would
-// delete a new restore point again.
+// poolBytes returns the space that this node's replicas use in a pool.
+func (x *Expirer) poolBytes(p *pool.Pool) (sum int64) {
+	for g := range x.Replicas.In(p) {
+		if g.Volume != nil {
+			sum += int64(g.Volume.UsedBytes())
+		}
+	}
+	return sum
+}
+
+// observe samples a volume's space, and returns its shortage. Only its primary finds one.
+func (x *Expirer) observe(g *local.Replica, poolBytes int64) shortage {
+	r, leads := x.releases.of(g), g.Leads()
+	s := sample{usedBytes: int64(g.Volume.UsedBytes()), quotaBytes: int64(x.Cluster.Quota(volume.ID(g.ID))), poolBytes: poolBytes, headroom: g.Headroom()}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s.at = x.Clock(); leads {
+		r.demand.add(s)
+	} else {
+		r.demand = demand{}
+	}
+	return r.demand.shortage()
+}
+
+// RefusesPoints reports whether a volume that this node leads is so full that a new restore point would
+// push out older ones.
 func (x *Expirer) RefusesPoints(id volume.ID) bool {
 	g := x.Replicas.Get(uint64(id))
-	return g != nil && g.Volume != nil && x.evictsPoints(id) && lacking(g.Volume.UsedBytes(), g.SpareBytes()) > 0
+	return g != nil && g.Volume != nil && x.evictsPoints(id) && g.SpareBytes() < leastSpareBytes
 }
 
-func (x *Expirer) evictsPoints(id volume.ID) bool {
-	return x.Cluster.Settings(id)[cluster.WhenFullSetting] != KeepPoints
-}
-
-// expendable returns the prefixes of the snapshots that may give way while a volume has that much spare.
-func (x *Expirer) expendable(g *local.Replica, spare uint64) []string {
-	prefixes := []string{volume.TrashPrefix}
-	if x.evictsPoints(volume.ID(g.ID)) {
-		prefixes = append(prefixes, PointPrefix)
-	}
-	if evictsHolds(g, spare) {
-		prefixes = append(prefixes, volume.HoldPrefix)
-	}
-	return prefixes
-}
-
-func (x *Expirer) hasExpendable(g *local.Replica, spare uint64) bool {
-	return slices.ContainsFunc(x.expendable(g, spare), g.Volume.HasSnapshot)
-}
-
-func evictsHolds(g *local.Replica, spare uint64) bool {
-	return spare < max((g.Volume.UsedBytes()+spare)/100*HoldSpacePercent, leastSpareBytes)
-}
-
-// MayRelease reports whether a volume can expect free space. Unless its quota is the limit, that
-// includes the space of other volumes in its pool, whose own primaries release it.
+// MayRelease notes that a write lacks space, and reports whether a deletion may free some for it.
 func (x *Expirer) MayRelease(own *local.Replica) bool {
-	now, quota := x.Clock(), x.Cluster.Quota(volume.ID(own.ID))
+	r, now, quota := x.releases.of(own), max(x.Clock(), 1), x.Cluster.Quota(volume.ID(own.ID))
+	r.mu.Lock()
+	r.demand.waitedAt = now
+	r.mu.Unlock()
+	if within(time.Duration(r.futile.Load()), now, futileFor) {
+		return false
+	}
 	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
-	x.releases.of(own).waited.Store(int64(max(now, 1)))
-	return slices.ContainsFunc(x.Replicas.List(), func(g *local.Replica) bool {
-		if g.Volume == nil || g.Pool != own.Pool || atQuota && g != own {
-			return false
+	return slices.ContainsFunc(x.sharers(own, atQuota), func(g *local.Replica) bool {
+		its := x.releases.of(g)
+		if slices.ContainsFunc(classes(), func(c class) bool { return x.mayEvict(g, c) }) {
+			its.seen.Store(int64(now))
 		}
-		if x.hasExpendable(g, 0) {
-			x.releases.of(g).seen.Store(int64(max(now, 1)))
-			return true
-		}
-		seen := time.Duration(max(x.releases.of(g).seen.Load(), x.releases.of(g).last.Load()))
-		return seen != 0 && now-seen < releaseSettle
+		return its.isRecent(now) || within(time.Duration(its.seen.Load()), now, releaseSettle)
 	})
 }
 
@@ -243,51 +238,6 @@ func (x *Expirer) expireTrash(ctx context.Context, g *local.Replica) {
 	for _, s := range x.deleteAll(ctx, g, expired) {
 		x.Log.Info("a disk has expired from the trash", "event", "trash-expired", "volume", g.Name, "image", s.Path)
 	}
-}
-
-// evict deletes the oldest trash that should free lack bytes. Without trash, it deletes the oldest
-// restore points, or else holds, unless the merges of the last ones are still running.
-func (x *Expirer) evict(ctx context.Context, g *local.Replica, lack, spare uint64) {
-	r, now := x.releases.of(g), x.Clock()
-	victims, what := snapshotsNamed(g, volume.TrashPrefix), "trash"
-	for i, sum := 0, uint64(0); i < len(victims); i++ {
-		if sum += victims[i].UsedBytes; sum >= lack {
-			victims = victims[:i+1]
-		}
-	}
-	if len(victims) == 0 {
-		settle := releaseSettle
-		if spare < leastSpareBytes {
-			settle = blockedSettle
-		}
-		if backlog, _ := g.Volume.GCBacklog(); backlog > 0 && r.last.Load() != 0 && now-time.Duration(r.last.Load()) < settle {
-			return
-		}
-		if x.evictsPoints(volume.ID(g.ID)) {
-			victims, what = oldestPoints(snapshotsNamed(g, PointPrefix)), "restore points"
-		}
-		if len(victims) == 0 && evictsHolds(g, spare) {
-			victims, what = oldestPoints(snapshotsNamed(g, volume.HoldPrefix)), "a mirror's holds"
-		}
-	}
-	if lack == 0 || len(victims) == 0 {
-		return
-	}
-	r.capacity = g.Volume.UsedBytes() + spare
-	r.last.Store(int64(max(now, 1)))
-	if deleted := x.deleteAll(ctx, g, victims); len(deleted) > 0 {
-		x.Log.Warn("old data was deleted because the volume is short of space", "event", "space-released", "volume", g.Name, "what", what,
-			"snapshots", len(deleted), "until", time.Unix(0, deleted[len(deleted)-1].Created).UTC().Format(time.RFC3339), "free", text.Bytes(spare))
-	}
-}
-
-// oldestPoints returns all snapshots of the oldest points.
-func oldestPoints(all []volume.SnapshotInfo) []volume.SnapshotInfo {
-	end := min(len(all), len(all)/pointsShare+1)
-	for end < len(all) && all[end].Name == all[end-1].Name { // one entry took them, so they are adjacent
-		end++
-	}
-	return all[:end]
 }
 
 func snapshotsNamed(g *local.Replica, prefix string) []volume.SnapshotInfo {

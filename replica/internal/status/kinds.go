@@ -50,6 +50,8 @@ var (
 		Meaning: "A volume has reached its quota, or its replicas have no free space."})
 	VolumeNearQuota = declare(Kind{Name: "volume-near-quota", Severity: Warning,
 		Meaning: "A volume uses more than 85 % of its quota."})
+	SpaceReleased = declare(Kind{Name: "space-released", Severity: Warning,
+		Meaning: "A volume has deleted trash, restore points or a mirror's holds for lack of space within the last day."})
 	BadBlocksFound = declare(Kind{Name: "bad-blocks", Severity: Critical,
 		Meaning: "An image has blocks that no replica can supply. It is a warning if only snapshots have them."})
 	VerifyOverdue = declare(Kind{Name: "verify-overdue", Severity: Warning,

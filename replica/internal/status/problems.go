@@ -163,6 +163,9 @@ func (st *Status) judge(reported []Problem, gaps []quorum.BrokenLink, v *View) {
 		}
 		l.Add(NoRedundancy, Object{Cluster: true}, next, "%s", st.Margin)
 	}
+	for i := range v.State.Volumes {
+		l.addReleased(&v.State.Volumes[i], v.Now)
+	}
 	slices.SortStableFunc(l, func(a, b Problem) int { return cmp.Compare(b.Severity.Code(), a.Severity.Code()) })
 	st.Health = withMutes(l, Mutes(v.State), v.Now)
 }

@@ -20,11 +20,20 @@ var ownFormats = formats(
 	`affinity`, `[0-9,-]+`,
 )
 
+// snapshotFormats are the further entries of a snapshot, except for vmstate.
+var snapshotFormats = formats(
+	`snaptime`, integer,
+	`snapstate`, word,
+	`runningmachine|runningcpu|running-nets-host-mtu`, optionList,
+)
+
 var (
-	sectionLine = regexp.MustCompile(`^\[.*\]$`)
+	// snapshotLine matches what Proxmox takes for the heading of a snapshot, and [PENDING].
+	snapshotLine = regexp.MustCompile(`^\[[a-zA-Z][\w-]+\]$`)
+	sectionLine  = regexp.MustCompile(`^\[.*\]$`)
 	// volumeID matches the volumes of Proxmox's storages. Its groups are the owner's number, which is
 	// missing for an ISO image.
-	volumeID = regexp.MustCompile(`^[a-z][\w.-]*:(?:iso/[^/]+|(?:\d+/)?(?:base(?:vol)?-\d+-[\w.+-]+/)?(?:(\d+)/[\w.+-]+|(?:vm|base|subvol|basevol)-(\d+)-[\w.+-]+))$`)
+	volumeID = regexp.MustCompile(`^[a-z][\w.-]*:(?:iso/[^/]+|(?:(?:\d+/)?base(?:vol)?-\d+-[\w.+-]+/)?(?:(\d+)/[\w.+-]+|(?:vm|base|subvol|basevol)-(\d+)-[\w.+-]+))$`)
 )
 
 // HostAccess returns the lines of a configuration that may reach beyond the guest: hook scripts,
@@ -39,12 +48,12 @@ func HostAccess(c, present pve.GuestConfig) (lines []string) {
 		}
 	}
 	for section, line := range linesOf(c) {
-		if !known[place{section, line}] && (section != "" || !isHarmless(c, line)) {
+		if !known[place{section, line}] && !isHarmlessIn(section, c, line) {
 			lines = append(lines, line)
 		}
 	}
 	had, has := privilegedSections(present), privilegedSections(c)
-	if slices.ContainsFunc(has, func(section string) bool { return !slices.Contains(had, section) }) {
+	if slices.ContainsFunc(has, func(section string) bool { return !slices.Contains(had, section) && !slices.Contains(had, "") }) {
 		lines = append(lines, Privileged)
 	}
 	return lines
@@ -87,6 +96,19 @@ func privilegedSections(c pve.GuestConfig) (sections []string) {
 		}
 	}
 	return sections
+}
+
+// isHarmlessIn judges the lines of a snapshot like those of the guest itself. It trusts no other section.
+func isHarmlessIn(section string, c pve.GuestConfig, line string) bool {
+	if section == "" {
+		return isHarmless(c, line)
+	}
+	if !snapshotLine.MatchString(section) || strings.EqualFold(section, "[PENDING]") {
+		return false
+	}
+	key, value, _ := strings.Cut(line, ": ")
+	_, valid := checkFormat(snapshotFormats, key, value)
+	return line == section || valid || key == "vmstate" && IsText(line) && isOwnDisk(c.VMID, value, nil) || isHarmless(c, line)
 }
 
 func isHarmless(c pve.GuestConfig, line string) bool {

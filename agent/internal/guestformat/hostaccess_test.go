@@ -36,7 +36,10 @@ var cases = []struct{ kind, text, present, want string }{
 	{"vm", "[old]\nargs: -x\n[PENDING]\nargs: -x", "[old]\nargs: -x", "[PENDING]|args: -x"},
 	{"vm", "scsi0: /dev/sda\nide2: cdrom,media=cdrom\nserial0: /dev/ttyS0", "", "scsi0: /dev/sda|ide2: cdrom,media=cdrom|serial0: /dev/ttyS0"},
 	{"vm", "scsi0: local-lvm:vm-101-disk-0\nscsi1: local:100/../../x\nscsi2: local:100/..", "", "scsi0: local-lvm:vm-101-disk-0|scsi1: local:100/../../x|scsi2: local:100/.."},
+	{"vm", "scsi0: vms:101/vm-100-disk-0.raw\nscsi1: vms:100/vm-101-disk-0.raw", "", "scsi0: vms:101/vm-100-disk-0.raw"}, // the directory is the owner
 	{"vm", "scsi0: /dev/sda,file=vms:100/a.raw\nscsi1: vms:100/a.raw,import-from=/dev/sda", "", "scsi0: /dev/sda,file=vms:100/a.raw|scsi1: vms:100/a.raw,import-from=/dev/sda"},
+	{"vm", "[old]\n" + plainVM + "snaptime: 1\nvmstate: vms:100/vm-100-state-old.raw\nrunningcpu: kvm64,+aes\n", "", ""},
+	{"vm", "[old]\nargs: -x\nvmstate: /dev/sda\nrunningcpu: a -b\n[pending]\ncores: 1", "", "args: -x|vmstate: /dev/sda|runningcpu: a -b|[pending]|cores: 1"},
 	{"vm", "#text\rargs: -x", "", "#text\rargs: -x"},
 	{"ct", "unprivileged: 1\nmp0: /etc,mp=/host\nlxc.hook.pre-start = /x\nfeatures: mknod=1", "", "mp0: /etc,mp=/host|lxc.hook.pre-start: /x|features: mknod=1"},
 	{"ct", "hostname: a", "", Privileged},

@@ -14,7 +14,7 @@ import (
 )
 
 // checkGuests lists the storages and the disks that Proxmox's defaults keep from NBD, instant snapshots or discard.
-// What an admin has chosen explicitly is left out.
+// What an admin has chosen explicitly is left out. It also lists the tags that exclude no disk.
 func checkGuests(_ context.Context, s Subject, h Host) (found []Finding) {
 	dir := pve.Dir(filepath.Join(h.Root, s.Config.PVE.Dir))
 	if s.Config.PVE.Dir == "" || !dir.Present() {
@@ -36,6 +36,10 @@ func checkGuests(_ context.Context, s Subject, h Host) (found []Finding) {
 		}
 	}
 	for _, vmid := range slices.Sorted(maps.Keys(guests)) {
+		for _, tag := range guests[vmid].UnmatchedTags() {
+			found = append(found, guestsCheck.warning(fmt.Sprintf("the tag %s of guest %d names no disk, so it excludes nothing", text.Line(tag), vmid),
+				"correct or remove the tag in Proxmox"))
+		}
 		if g := guests[vmid]; g.Kind == "vm" && g.Value("template") != "1" {
 			for _, d := range g.Disks() {
 				if st, ours := byID[d.Storage]; ours && dataDisk.MatchString(d.Key) && !d.CDROM && !d.CloudInit() {

@@ -199,10 +199,24 @@ func (d ConfigDisk) CloudInit() bool { return strings.Contains(d.Volname, "-clou
 
 func isFalse(value string) bool { return slices.Contains([]string{"0", "no", "off", "false"}, value) }
 
+// tags returns the guest's tags in lower case, because Proxmox ignores their case by default.
+func (c GuestConfig) tags() []string {
+	return strings.FieldsFunc(strings.ToLower(c.Value("tags")), func(r rune) bool { return strings.ContainsRune(",; \t", r) })
+}
+
+// UnmatchedTags returns the tags that begin with ExcludeTag, and name none of the guest's attached disks.
+func (c GuestConfig) UnmatchedTags() (tags []string) {
+	for _, tag := range c.tags() {
+		if key, isOurs := strings.CutPrefix(tag, ExcludeTag); isOurs && (!diskKey.MatchString(key) || c.Value(key) == "") {
+			tags = append(tags, tag)
+		}
+	}
+	return tags
+}
+
 // Disks lists the disks of the current configuration, including unused ones.
 func (c GuestConfig) Disks() (disks []ConfigDisk) {
-	// Commas, semicolons and spaces separate tags. Proxmox ignores the case of tags by default.
-	tags := strings.FieldsFunc(strings.ToLower(c.Value("tags")), func(r rune) bool { return strings.ContainsRune(",; \t", r) })
+	tags := c.tags()
 	for key, value := range c.Entries() {
 		d := ConfigDisk{Key: key, Excluded: slices.Contains(tags, ExcludeTag+key)}
 		if !diskKey.MatchString(key) && !d.Unused() {

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -42,17 +44,37 @@ func (c *cli) trashList() *cobra.Command {
 		ValidArgsFunction: c.completeVolume,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			disks, err := c.client().Trash(cmd.Context(), strings.Join(args, ""))
-			if err != nil {
-				return err
+			if err != nil && len(args) == 0 {
+				disks = c.reachableTrash(cmd.Context())
 			}
 			if guest != "" {
 				disks = slices.DeleteFunc(disks, func(d control.TrashedDisk) bool { return d.Guest != guest })
 			}
-			return c.print(term.Show(disks, trashTable))
+			if err != nil && len(disks) == 0 {
+				return err
+			} else if err != nil {
+				err = fmt.Errorf("the list is incomplete: %w", err)
+			}
+			return cmp.Or(c.print(term.Show(disks, trashTable)), err)
 		},
 	}
 	cmd.Flags().StringVar(&guest, "guest", "", "only the disks of the guest with this `number`")
 	return cmd
+}
+
+// reachableTrash returns the trash of the volumes that answer.
+func (c *cli) reachableTrash(ctx context.Context) (disks []control.TrashedDisk) {
+	st, err := c.client().Status(ctx)
+	if err != nil || st.Status == nil {
+		return nil
+	}
+	for _, v := range st.Volumes {
+		if v.Primary != "" {
+			more, _ := c.client().Trash(ctx, v.Name) // the caller reports that the list is incomplete
+			disks = append(disks, more...)
+		}
+	}
+	return disks
 }
 
 func trashTable(disks []control.TrashedDisk) string {

@@ -130,7 +130,8 @@ func (s *source) checkStopped(ctx context.Context, guests []protect.Guest) error
 		}
 	}
 	if len(running) > 0 {
-		return fmt.Errorf("guests have active disks (%s): stop them there, or use --force to lose their last changes", problem.NameGuests(running))
+		return fmt.Errorf("guests have active disks (%s): stop them there; if they are stopped, run trinas image deactivate GUEST "+
+			"on their node; or use --force to lose their last changes", problem.NameGuests(running))
 	}
 	return nil
 }

@@ -247,7 +247,9 @@ func (s *source) hold(ctx context.Context, id string, g protect.Guest) (p point,
 		return p, err
 	}
 	// The mirror never hears of a point that fails here, so it releases what is left of that with the older ones.
-	if err := s.Node.SnapshotAcross(ctx, s.snapshotName(volume.HoldPrefix, id), parts); err != nil {
+	if err := s.Node.SnapshotAcross(ctx, s.snapshotName(volume.HoldPrefix, id), parts); errors.Is(err, replica.ErrSnapshotExists) {
+		return p, errors.New("the request for this copy arrived twice: wait for the next copy")
+	} else if err != nil {
 		return p, fmt.Errorf("take a snapshot: %w", err)
 	}
 	holds, err := s.points(ctx, volume.HoldPrefix, g.ID)

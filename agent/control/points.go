@@ -39,6 +39,8 @@ type CreatedPoint struct {
 	Volumes []string  `json:"volumes"`
 	Disks   int       `json:"disks"`
 	LeftOut []string  `json:"left_out,omitempty"` // see GuestProtection
+	// UnmatchedTags has the guest's tags that are meant to exclude a disk, but name none.
+	UnmatchedTags []string `json:"unmatched_tags,omitempty"`
 }
 
 // PointHolder is a Files that can hold the disks of a point.

@@ -166,6 +166,9 @@ type RestoreRequest struct {
 	Idle bool `json:"idle,omitempty"`
 	// Partial allows a restore with Restored.Missing.
 	Partial bool `json:"partial,omitempty"`
+	// SharedDisks also rolls back the disks that belong to another number, or that another guest has. Agents up to
+	// release 0.6.0 always do that, and refuse this field.
+	SharedDisks bool `json:"shared_disks,omitempty"`
 }
 
 // Restored is what a restore has done, or would do.
@@ -185,6 +188,8 @@ type Restored struct {
 
 	// ReplacesOther means that another guest had the number, and is replaced.
 	ReplacesOther bool `json:"replaces_other,omitempty"`
+	// SharedDisks repeats that field of the request, because the undo needs it too.
+	SharedDisks bool `json:"shared_disks,omitempty"`
 	// NoStart means that the guest must not be started before an admin has followed the Notes.
 	NoStart bool `json:"no_start,omitempty"`
 	// LastRunning is the time of the newest copy, up to the restored one, in which a mirror's guest was running.

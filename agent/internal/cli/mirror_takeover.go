@@ -97,7 +97,8 @@ func copyFlags(cmd *cobra.Command, req *control.RestoreRequest, allowed *[]strin
 	cmd.Flags().StringToStringVar(&req.Bridges, "bridge", nil, "replace the source's network bridges, as `OLD=NEW`")
 	cmd.Flags().Lookup("bridge").DefValue = ""
 	cmd.Flags().BoolVar(&req.Replace, "replace", false, "replace another guest that has got the number since")
-	cmd.Flags().BoolVar(&req.Partial, "partial", false, "restore a guest even if one of its disks is gone")
+	cmd.Flags().BoolVar(&req.SharedDisks, "shared-disks", false, "also roll back disks that belong to another number, or that another guest has")
+	cmd.Flags().BoolVar(&req.Partial, "partial", false, "restore a guest even if one of its disks is gone, or its volume is down")
 	cmd.Flags().BoolVar(&req.Privileged, "privileged", false, "allow privileged containers, whose root is root on the host")
 }
 

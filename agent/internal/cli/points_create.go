@@ -38,6 +38,9 @@ func createdPointText(p control.CreatedPoint) string {
 	if len(p.LeftOut) > 0 {
 		fmt.Fprintf(&b, "It leaves out %s.\n", strings.Join(p.LeftOut, " and "))
 	}
+	for _, tag := range p.UnmatchedTags {
+		fmt.Fprintf(&b, "Its tag %q names no disk, so it excludes nothing. Correct or remove it in Proxmox.\n", tag)
+	}
 	fmt.Fprintf(&b, "To return to it, stop the guest and run: trinas restore %s --at %s\n", p.Guest, p.ID)
 	return b.String()
 }

@@ -42,6 +42,9 @@ A guest must be stopped to be restored in place. Its present state is kept as an
 three days. Disks that it got later become unused disks. If another guest has got its number since,
 that one is replaced only with --replace.
 
+A disk that is excluded by its tag keeps its present data. So does a disk that belongs to another
+number or that another guest has, unless you add --shared-disks.
+
 --as restores a copy under another number while the original runs. The copy has its network links
 down, new MAC addresses and a new SMBIOS UUID, and does not start at boot.
 
@@ -149,7 +152,8 @@ func restoredText(r control.Restored, verb string) string {
 		fmt.Fprintln(&b, note)
 	}
 	if r.Undo != "" {
-		fmt.Fprintf(&b, "To undo this within three days: trinas restore %s --at %s%s\n", r.Guest, r.Undo, map[bool]string{true: " --replace"}[r.ReplacesOther])
+		fmt.Fprintf(&b, "To undo this within three days: trinas restore %s --at %s%s%s\n", r.Guest, r.Undo,
+			map[bool]string{true: " --replace"}[r.ReplacesOther], map[bool]string{true: " --shared-disks"}[r.SharedDisks])
 	}
 	return b.String()
 }

@@ -1,6 +1,7 @@
 package protect
 
 import (
+	"cmp"
 	"crypto/rand"
 	"fmt"
 	"path"
@@ -9,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"trinas/agent/control"
 	"trinas/agent/internal/guestformat"
 	"trinas/agent/pve"
 )
@@ -18,96 +18,143 @@ import (
 
 var networkKey = regexp.MustCompile(`^net[0-9]+$`)
 
-// restoreConfig sets the configuration, the notes and the missing disks of out. current is the whole
-// configuration that it replaces, or nil. The result's Node is "" if the guest does not exist now.
-func (r *restoration) restoreConfig(current *pve.GuestConfig, out *control.Restored) {
+// restoreConfig sets the configuration and the missing disks of the result. Its Node is "" if the guest does not
+// exist now.
+func (r *plan) restoreConfig() {
 	for _, d := range r.saved.lost {
 		if d.Source == "" { // the configuration names the others
-			out.Missing = append(out.Missing, string(d.Path))
+			r.out.Missing = append(r.out.Missing, string(d.Path))
 		}
 	}
 	if r.saved.Config == nil {
 		return
 	}
-	var present []string // the disks that the guest has now, on any storage
-	if current != nil {
-		for _, d := range current.Disks() {
-			if !d.CDROM && !slices.Contains(r.current.lacking, d.Source) {
-				present = append(present, d.Source)
-			}
-		}
-	}
 	disks := map[string]pve.ConfigDisk{}
 	for _, d := range r.saved.Config.Disks() {
 		disks[d.Key] = d
 	}
-	var attached, unused []string
 	saved := *r.saved.Config
 	if r.isCopy {
 		saved = guestformat.WithColons(saved)
 	}
-	c := saved.Edited(func(key, value string) string {
-		d, isDisk := disks[key]
-		if !isDisk {
-			value, note := r.restoredValue(key, value)
-			if note != "" {
-				out.Notes = append(out.Notes, note)
-			}
-			return value
+	c := r.withUnused(r.withExcluded(saved.Edited(func(key, value string) string {
+		if d, isDisk := disks[key]; isDisk {
+			return r.restoredDisk(d, value)
 		}
-		source := r.restoredSource(d, present)
-		switch {
-		case source == "" && !d.Unused():
-			out.Notes = append(out.Notes, fmt.Sprintf("The restored guest lacks %s (%s).", key, guestformat.WithoutSecret(d.Source)))
-			if r.saved.hasLost(d.Source) || d.Storage != "" && !d.NoBackup && !d.Excluded {
-				out.Missing = append(out.Missing, fmt.Sprintf("%s (%s)", key, guestformat.WithoutSecret(d.Source)))
-			}
-			return ""
-		case d.Unused():
-			unused = append(unused, source)
-			return ""
+		value, note := r.restoredValue(key, value)
+		if note != "" {
+			r.note("%s", note)
 		}
-		attached = append(attached, source)
-		return strings.Replace(value, d.Source, source, 1)
-	})
-	n := 0
-	for _, source := range slices.Concat(unused, present) {
-		if strings.Contains(source, ":") && !strings.HasPrefix(source, "/") && !slices.Contains(attached, source) {
-			c, attached, n = c.With("unused"+strconv.Itoa(n), source), append(attached, source), n+1
-		}
-	}
+		return value
+	})))
 	c.VMID, _ = strconv.Atoi(r.target)
-	if c.Node = ""; current != nil {
-		c.Node = current.Node
+	if c.Node = ""; r.config != nil {
+		c.Node = r.config.Node
 	}
 	if !r.isCopy {
 		var notes []string
 		c, notes = r.withSnapshots(c)
-		out.Notes = append(out.Notes, notes...)
+		r.out.Notes = append(r.out.Notes, notes...)
 	}
-	out.Config = &c
+	r.out.Config = &c
 }
 
-// restoredSource returns what a disk is called in the restored guest, or "" if the guest cannot have
-// it. A copy must not share a disk or a directory of the host with its original.
-func (r *restoration) restoredSource(d pve.ConfigDisk, present []string) string {
-	restored := d.CloudInit() || r.stepOf(d.Source) != nil
+// restoredDisk returns the value of a disk's key, or "" to remove it.
+func (r *plan) restoredDisk(d pve.ConfigDisk, value string) string {
+	source := r.restoredSource(d)
 	switch {
-	case r.saved.hasLost(d.Source): // another file may have its name by now
-	case restored && r.isCopy:
-		base := path.Dir(path.Dir(d.Volname)) // of a linked clone; "." otherwise
-		if !strings.Contains(d.Volname, "/") {
-			return d.Storage + ":" + path.Base(r.renamed(d.Volname)) // a cloud-init drive on block storage
-		}
-		return d.Storage + ":" + path.Join(base, r.renamed(d.Volname))
-	case restored, d.CDROM, !r.isCopy && (d.Storage == "" || slices.Contains(present, d.Source)):
-		return d.Source
+	case slices.ContainsFunc(r.excluded(), func(now pve.ConfigDisk) bool { return now.Key == d.Key }):
+		return r.config.Value(d.Key)
+	case d.Unused(), slices.ContainsFunc(r.excluded(), func(now pve.ConfigDisk) bool { return now.Source == source }):
+		return ""
+	case source != "":
+		return strings.Replace(value, d.Source, source, 1)
+	}
+	name, saved := fmt.Sprintf("%s (%s)", d.Key, guestformat.WithoutSecret(d.Source)), r.saved.diskNamed(d.Source)
+	r.note("The restored guest lacks %s.", name)
+	isLeftOut := d.Storage == "" || d.NoBackup || d.Excluded || saved != nil && (saved.Excluded || slices.Contains(r.spared, *saved))
+	if r.saved.hasLost(d.Source) || !isLeftOut {
+		r.out.Missing = append(r.out.Missing, name)
 	}
 	return ""
 }
 
+// restoredSource returns what a disk is called in the restored guest, or "" if the guest cannot have
+// it. A copy must not share a disk or a directory of the host with its original.
+func (r *plan) restoredSource(d pve.ConfigDisk) string {
+	if at := slices.IndexFunc(r.steps, func(st step) bool { return st.Source == d.Source }); at >= 0 {
+		return r.steps[at].source
+	}
+	switch saved := r.saved.diskNamed(d.Source); {
+	case r.saved.hasLost(d.Source): // another file may have its name by now
+	case d.CloudInit() && r.isCopy && !strings.Contains(d.Volname, "/"): // on block storage
+		return d.Storage + ":" + path.Base(r.renamed(d.Volname))
+	case d.CloudInit() && r.isCopy:
+		return withPath(d.Source, r.renamed(d.Volname))
+	case d.CloudInit(), d.CDROM, !r.isCopy && d.Storage == "":
+		return d.Source
+	case r.isCopy:
+	case saved != nil:
+		// The disk of another number may be in use elsewhere, unless the guest still has it.
+		if now := r.counterpart(*saved); now != nil && !r.isTaken(now.place()) && (now.owner() == r.target || r.current.disk(now.key()) != nil) {
+			return now.Source
+		}
+	case KeyOf(r.config, d.Source) != "" && !slices.Contains(r.current.lacking, d.Source) && r.stepOf(d.Source) == nil:
+		return d.Source // only its name is known, as on another storage
+	}
+	return ""
+}
+
+// withExcluded gives a configuration the disks that the guest excludes now, and their tags.
+func (r *plan) withExcluded(c pve.GuestConfig) pve.GuestConfig {
+	for _, d := range r.excluded() {
+		r.note("%s (%s) is excluded by its tag, and keeps its present data.", d.Key, guestformat.WithoutSecret(d.Source))
+		if c.Value(d.Key) == "" {
+			c = c.With(d.Key, r.config.Value(d.Key))
+		}
+		if slices.Contains(c.Disks(), d) {
+			continue
+		}
+		tags := strings.TrimPrefix(c.Value("tags")+";"+pve.ExcludeTag+d.Key, ";")
+		c = c.Edited(func(key, value string) string {
+			if key == "tags" {
+				return ""
+			}
+			return value
+		}).With("tags", tags)
+	}
+	return c
+}
+
+// withUnused adds the guest's other disks to a configuration. Proxmox lists only a guest's own disks as unused.
+func (r *plan) withUnused(c pve.GuestConfig) pve.GuestConfig {
+	var sources []string
+	for _, st := range r.steps {
+		if st.source != "" && !st.isCloudInit() {
+			sources = append(sources, st.source)
+		}
+	}
+	for _, d := range cmp.Or(r.config, &pve.GuestConfig{}).Disks() {
+		switch now := r.current.diskNamed(d.Source); {
+		case d.CDROM || d.Storage == "" || slices.Contains(r.current.lacking, d.Source) || KeyOf(&c, d.Source) != "":
+		case now != nil && r.isTaken(now.place()):
+		case now != nil && now.owner() != r.target:
+			r.note("%s (%s) is detached, and stays with number %s.", d.Key, d.Source, now.owner())
+		default:
+			sources = append(sources, d.Source)
+		}
+	}
+	n := 0
+	for _, source := range sources {
+		if KeyOf(&c, source) == "" {
+			c, n = c.With("unused"+strconv.Itoa(n), source), n+1
+		}
+	}
+	return c
+}
+
 // restoredValue returns the value of a key that is no disk, or "" to remove it.
-func (r *restoration) restoredValue(key, value string) (restored, note string) {
+func (r *plan) restoredValue(key, value string) (restored, note string) {
 	switch {
 	case key == "vmgenid" && value != "0": // a new one tells the guest that it went back in time
 		return newUUID(), ""

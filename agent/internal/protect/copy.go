@@ -59,6 +59,8 @@ type Copy struct {
 	Guest    Guest     // its disks have the paths and volume IDs that they are to get
 	Patches  [][]Patch // by disk
 	Returns  bool      // it may replace the guest that has its number
+	Missing  []string  // the disks that this site has lost, as in control.Restored
+	Absence  error     // of a volume that may have them
 }
 
 // Patch is a change to a disk's clone, before the guest gets it.
@@ -69,13 +71,12 @@ type Patch struct {
 
 // RestoreCopy is Restore for a Copy.
 func (s *Service) RestoreCopy(ctx context.Context, c Copy, req control.RestoreRequest) (out control.Restored, err error) {
-	r := restoration{source: source{guestVolume: guestVolume{s, c.Volume}, id: c.Snapshot, time: c.Time}, saved: savedGuest{Guest: c.Guest},
-		replaceOther: req.Replace, allowPartial: req.Partial}
+	saved := savedGuest{Guest: c.Guest, mirrored: true, returns: c.Returns, missing: c.Missing}
+	if c.Absence != nil {
+		saved.obstacles = []string{c.Absence.Error()}
+	}
 	for i, d := range c.Guest.Disks {
-		r.saved.pieces = append(r.saved.pieces, piece{Disk: d, in: s.volumeOf(d), from: volume.SnapshotRef{Name: c.Snapshot, File: d.File, Gen: d.Gen}, patches: c.Patches[i]})
+		saved.pieces = append(saved.pieces, piece{Disk: d, in: s.volumeOf(d), from: volume.SnapshotRef{Name: c.Snapshot, File: d.File, Gen: d.Gen}, patches: c.Patches[i]})
 	}
-	if out, err = r.plan(ctx, req.As, c.Returns); err == nil {
-		out.Undo, err = r.runIfStopped(ctx, req)
-	}
-	return out, err
+	return source{guestVolume: guestVolume{s, c.Volume}, id: c.Snapshot, time: c.Time}.restoreGuest(ctx, saved, req)
 }

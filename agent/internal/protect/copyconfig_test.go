@@ -25,11 +25,11 @@ func TestRestoredConfig_CopySharesNoIdentity(t *testing.T) {
 			"net0: name=eth0,hwaddr=" + mac + ",ip=dhcp,link_down=1\n", 3},
 	} {
 		saved := pve.GuestConfig{Kind: c.kind, Text: []byte(c.saved)}
-		r := restoration{saved: savedGuest{Guest: Guest{Config: &saved}}, target: "100"}
+		r := plan{saved: savedGuest{Guest: Guest{Config: &saved}}, target: "100"}
 		restored := func() (*pve.GuestConfig, []string) {
-			var out control.Restored
-			r.restoreConfig(nil, &out)
-			return out.Config, out.Notes
+			r.out = control.Restored{}
+			r.restoreConfig()
+			return r.out.Config, r.out.Notes
 		}
 		if inPlace, _ := restored(); string(inPlace.Text) != c.saved {
 			t.Errorf("in place, the guest becomes\n%s", inPlace.Text)

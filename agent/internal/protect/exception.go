@@ -43,6 +43,9 @@ func (s *Service) scheduleOf(g Guest) (found *schedule, home volume.ID) {
 // homeOf returns the volume for the record of a guest's point. The guest has a protected disk there.
 func (s *Service) homeOf(g Guest) guestVolume {
 	_, home := s.scheduleOf(g)
+	if home == 0 && len(g.Volumes) > 0 { // the system disk can then be restored without the other volumes
+		home = g.Volumes[0]
+	}
 	disks := g.protected()
 	return guestVolume{s, s.volumeOf(disks[max(0, slices.IndexFunc(disks, func(d Disk) bool { return d.Volume == home }))])}
 }

@@ -22,6 +22,9 @@ func (s *Service) FindPoint(ctx context.Context, req control.RestoreRequest) (co
 		return control.FoundPoint{}, fmt.Errorf("guest %s: %w", req.Guest, err)
 	}
 	g, err := from.load(ctx, req.Guest)
+	if err == nil && len(g.obstacles) > 0 {
+		err = fmt.Errorf("guest %s: %s", req.Guest, g.obstacles[0])
+	}
 	out := control.FoundPoint{Guest: req.Guest, Volume: from.Name, ID: from.id, Time: from.time}
 	for _, p := range g.pieces {
 		out.Disks = append(out.Disks, control.PointDisk{Volume: p.in.Name, Path: p.Path, Key: KeyOf(g.Config, p.Source), Backing: p.Backing,

@@ -1,7 +1,6 @@
 package protect
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -106,7 +105,7 @@ func (f *finder) configured(ctx context.Context, c pve.GuestConfig) (Guest, erro
 			}
 		case !found:
 			if g.lacking = append(g.lacking, cd.Source); !cd.Unused() && !cd.CDROM {
-				g.incomplete = true
+				g.incomplete, g.lacksDisk = true, true
 			}
 			if required {
 				g.Unprotected = fmt.Sprintf("its disk %s (%s) does not exist: restore it, or remove it from the guest", cd.Key, cd.Source)
@@ -127,16 +126,6 @@ func (f *finder) within(ctx context.Context, v store.Volume, do func(context.Con
 	return f.failed[v.ID]
 }
 
-// err returns the error of a volume that has not answered, or nil.
-func (f *finder) err() error {
-	for _, id := range slices.Sorted(maps.Keys(f.failed)) {
-		if f.failed[id] != nil {
-			return f.failed[id]
-		}
-	}
-	return nil
-}
-
 func (f *finder) find(ctx context.Context, v store.Volume, file string) (volume.Attr, error) {
 	if attr, listed := f.files[file]; listed && v.ID == f.listed {
 		return attr, nil
@@ -145,14 +134,21 @@ func (f *finder) find(ctx context.Context, v store.Volume, file string) (volume.
 }
 
 // addChain adds a disk and its backing files in the same directory. A backing file elsewhere is a
-// template's disk, which does not change, and which Proxmox does not remove while it has clones.
+// template's disk, which does not change, so only its identity is recorded.
 func (f *finder) addChain(ctx context.Context, g *Guest, v store.Volume, file string, d Disk) (found bool, err error) {
 	for {
 		attr, err := f.find(ctx, v, file)
 		if err != nil || attr.Type != volume.Regular {
 			return found, err
 		}
-		if found, d.Path, d.File, d.Gen = true, text.Name(file), attr.File, attr.Gen; !g.add(d) {
+		found, d.Path, d.File, d.Gen, d.Base = true, text.Name(file), attr.File, attr.Gen, 0
+		if d.basePath() != "" && !f.inv.forMirror {
+			base, err := f.find(ctx, v, d.basePath())
+			if d.Base = base.File; err != nil {
+				return true, err
+			}
+		}
+		if !g.add(d) {
 			return true, nil
 		}
 		header, err := image.Describe(ctx, v.Node, v.ID, file, attr)
@@ -165,12 +161,11 @@ func (f *finder) addChain(ctx context.Context, g *Guest, v store.Volume, file st
 }
 
 // presentGuest returns the guest that an inventory is about. If that has no configuration, it consists of
-// the disks in its directory in those volumes.
+// the disks in its directory in those volumes. It is incomplete if another volume does not answer.
 func presentGuest(ctx context.Context, inv inventory, volumes []guestVolume) (Guest, error) {
 	f := newFinder(inv)
 	if c := inv.config(inv.only); c != nil {
-		g, err := f.configured(ctx, *c)
-		return g, cmp.Or(err, f.err())
+		return f.configured(ctx, *c)
 	}
 	g := Guest{ID: inv.only}
 	for _, v := range volumes {

@@ -30,6 +30,7 @@ type Guest struct {
 	lock       string   // Proxmox's
 	lacking    []string // the volume IDs in its configuration whose files do not exist
 	incomplete bool     // it lacks a disk, or a volume does not answer
+	lacksDisk  bool     // one of lacking is attached
 }
 
 // Disk is one of a guest's files. Its fields are a format.
@@ -43,6 +44,33 @@ type Disk struct {
 	Backing  bool      `json:"backing,omitempty"`  // a qcow2 image refers to it by its name
 	Excluded bool      `json:"excluded,omitempty"` // the admin has excluded it, so only the trash keeps it
 	Volume   volume.ID `json:"volume,omitempty"`
+	// Base is the file at basePath. Releases up to 0.6.0 omit it.
+	Base volume.FileID `json:"base,omitempty"`
+}
+
+func (d Disk) place() place { return place{d.Volume, string(d.Path)} }
+
+// owner returns the number that the disk belongs to in Proxmox.
+func (d Disk) owner() string { return path.Base(path.Dir(string(d.Path))) }
+
+// isBase reports whether it is a template's disk.
+func (d Disk) isBase() bool { return strings.HasPrefix(path.Base(string(d.Path)), "base-") }
+
+// markKind returns the kind of mark that gives the disk its identity.
+func (d Disk) markKind() markKind {
+	if d.isBase() {
+		return copiesBase
+	}
+	return continues
+}
+
+// basePath returns the template's disk that a linked qcow2 clone reads from, or "". A raw clone needs none.
+func (d Disk) basePath() string {
+	_, volname, _ := strings.Cut(d.Source, ":")
+	if base := path.Dir(path.Dir(volname)); base != "." && path.Ext(volname) == ".qcow2" {
+		return path.Join(path.Dir(path.Dir(string(d.Path))), base)
+	}
+	return ""
 }
 
 // fileKey names a file in the cluster. Each volume numbers its files on its own.
@@ -53,9 +81,11 @@ type fileKey struct {
 
 func (d Disk) key() fileKey { return fileKey{d.Volume, d.File} }
 
+func (d Disk) isProtected() bool { return !d.Unused && !d.Excluded }
+
 // protected returns the disks that a point holds.
 func (g Guest) protected() []Disk {
-	return slices.DeleteFunc(slices.Clone(g.Disks), func(d Disk) bool { return d.Unused || d.Excluded })
+	return slices.DeleteFunc(slices.Clone(g.Disks), func(d Disk) bool { return !d.isProtected() })
 }
 
 // disk returns the guest's disk that is this file, or nil.
@@ -64,6 +94,27 @@ func (g Guest) disk(file fileKey) *Disk {
 		return &g.Disks[at]
 	}
 	return nil
+}
+
+// diskNamed returns the guest's disk with a volume ID, or nil.
+func (g Guest) diskNamed(source string) *Disk {
+	if at := slices.IndexFunc(g.Disks, func(d Disk) bool { return d.Source == source }); at >= 0 {
+		return &g.Disks[at]
+	}
+	return nil
+}
+
+// chainOf returns the files of the disk that d is a part of, from the top. Backing files follow their image.
+func (g Guest) chainOf(d Disk) []Disk {
+	from := slices.IndexFunc(g.Disks, func(other Disk) bool { return other.key() == d.key() })
+	to := from + 1
+	for from > 0 && g.Disks[from].Backing {
+		from--
+	}
+	for to < len(g.Disks) && g.Disks[to].Backing {
+		to++
+	}
+	return g.Disks[from:to]
 }
 
 // add adds a disk, unless the guest has that file already.

@@ -141,3 +141,11 @@ func inTimeOrder(lists [][]point) (merged []point) {
 		merged, lists[oldest] = append(merged, lists[oldest][0]), lists[oldest][1:]
 	}
 }
+
+// absence returns the error of a volume that has not answered, or nil.
+func (h history) absence() error {
+	if len(h.unknown) == 0 {
+		return nil
+	}
+	return h.unknown[slices.Min(slices.Collect(maps.Keys(h.unknown)))]
+}

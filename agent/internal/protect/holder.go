@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/agent/internal/store"
+	"trinas/replica/text"
 	"trinas/replica/volume"
 )
 
@@ -152,10 +153,10 @@ func (g holder) scheduled() []point {
 // isAway reports whether the primary of another volume looks after the guest's scheduled points.
 func (g holder) isAway(from volume.ID) bool { return g.home != 0 && g.home != from }
 
-// orphaned reports whether all disks in its points have been removed.
+// orphaned reports whether all disks in its points have been removed, or have left its directory.
 func (g holder) orphaned() bool {
 	return !slices.ContainsFunc(g.points, func(p point) bool {
-		return slices.ContainsFunc(p.disks, func(s store.Snapshot) bool { return !s.Removed })
+		return slices.ContainsFunc(p.disks, func(s store.Snapshot) bool { return !s.Removed && Disk{Path: text.Name(s.Path)}.owner() == g.ID })
 	})
 }
 

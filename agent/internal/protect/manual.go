@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"trinas/agent/control"
+	"trinas/agent/pve"
 	"trinas/replica"
 )
 
@@ -54,7 +55,11 @@ func (s *Service) createPoint(ctx context.Context, req control.CreatePointReques
 	if now, err := s.findProtectable(ctx, req); err != nil || !slices.Equal(now.protected(), g.protected()) {
 		return out, errors.Join(cmp.Or(err, errors.New("its disks were changed meanwhile: try again")), deletePoints(ctx, []point{p}))
 	}
-	return control.CreatedPoint{Guest: g.ID, ID: p.ID, Time: p.Time, Expires: p.Time.Add(manualTime), Volumes: p.volumes, Disks: p.Disks, LeftOut: g.LeftOut}, nil
+	out = control.CreatedPoint{Guest: g.ID, ID: p.ID, Time: p.Time, Expires: p.Time.Add(manualTime), Volumes: p.volumes, Disks: p.Disks, LeftOut: g.LeftOut}
+	if g.Config != nil {
+		out.UnmatchedTags = g.Config.UnmatchedTags()
+	}
+	return out, nil
 }
 
 // findProtectable returns a guest of which a point can be taken now.
@@ -75,6 +80,8 @@ func (s *Service) findProtectable(ctx context.Context, req control.CreatePointRe
 		err = fmt.Errorf("it is locked in Proxmox (%s): wait for that task, or run qm unlock or pct unlock", g.lock)
 	case g.Unprotected != "":
 		err = errors.New(g.Unprotected)
+	case len(g.protected()) == 0 && len(g.LeftOut) > 0:
+		err = fmt.Errorf("all its disks are excluded: remove the tag %s%s", pve.ExcludeTag, g.LeftOut[0])
 	case len(g.protected()) == 0:
 		err = errors.New("it does not exist, or has no disk in a volume: see trinas points")
 	case g.Config == nil && len(g.Volumes) > 1:

@@ -26,8 +26,19 @@ type piece struct {
 // savedGuest is a guest as it was.
 type savedGuest struct {
 	Guest
-	pieces []piece
-	lost   []Disk // its protected disks that are neither in their volumes nor in the trash
+	pieces    []piece
+	lost      []Disk   // its protected disks that cannot be restored
+	obstacles []string // why, unless they are simply gone
+
+	// Of a mirror's copy: see Copy.
+	mirrored, returns bool
+	missing           []string
+}
+
+func (g *savedGuest) lose(d Disk, obstacle string) {
+	if g.lost = append(g.lost, d); !slices.Contains(g.obstacles, obstacle) {
+		g.obstacles = append(g.obstacles, obstacle)
+	}
 }
 
 func (g savedGuest) hasLost(source string) bool {
@@ -50,7 +61,10 @@ func (s source) load(ctx context.Context, id string) (g savedGuest, err error) {
 			return g, fmt.Errorf("its disk %s: %w", d.Path, err)
 		case found:
 			g.pieces = append(g.pieces, p)
-		case !d.Unused && !d.Excluded && !d.isCloudInit():
+		case !d.isProtected() || d.isCloudInit():
+		case s.history.unknown[d.Volume] != nil:
+			g.lose(d, s.history.unknown[d.Volume].Error())
+		default:
 			g.lost = append(g.lost, d)
 		}
 	}
@@ -63,8 +77,8 @@ func (s source) findRemoved(ctx context.Context, d Disk) (p piece, found bool, e
 		return piece{Disk: d, in: t.In, from: t.SnapshotRef}, true, nil
 	}
 	in, exists := s.client.ByID(d.Volume)
-	if err := s.history.unknown[d.Volume]; err != nil || !exists {
-		return p, false, err
+	if s.history.unknown[d.Volume] != nil || !exists {
+		return p, false, nil
 	}
 	attr, err := in.Find(ctx, string(d.Path))
 	return piece{Disk: d, in: in, from: volume.SnapshotRef{File: d.File, Gen: d.Gen}}, attr.File == d.File, err
@@ -74,9 +88,10 @@ func (s source) loadPoint(ctx context.Context) (g savedGuest, err error) {
 	if g.Guest, err = s.readRecordAt(ctx, recordOf(s.id)); errors.Is(err, store.ErrNoRecord) {
 		return g, fmt.Errorf("%s: %w: choose another point, or get its disks with trinas image clone --snapshot", s.id, err)
 	}
-	for _, d := range g.Disks {
+	for _, d := range g.protected() {
 		if err := s.history.unknown[d.Volume]; err != nil {
-			return g, fmt.Errorf("its disk %s: %w", d.Path, err)
+			g.lose(d, err.Error())
+			continue
 		}
 		from := s.point.disk(d.key())
 		if from == nil {

@@ -103,7 +103,6 @@ func (p point) isIn(name string) bool { return name == "" || slices.Contains(p.v
 func (v guestVolume) takePoint(ctx context.Context, g Guest, tag, kind string) (p point, err error) {
 	ctx, cancel := context.WithTimeout(ctx, takeLimit)
 	defer cancel()
-	g.Disks = g.protected()
 	for try := 1; ; try++ {
 		if p, err = v.tryPoint(ctx, g, tag, kind); !errors.Is(err, replica.ErrNoCommonMoment) || try == takeTries {
 			return p, err
@@ -126,11 +125,11 @@ func (v guestVolume) tryPoint(ctx context.Context, g Guest, tag, kind string) (p
 	}
 	p, _ = parsePoint(id + kind)
 	p.home, p.Time = v.Volume, v.node.WallClock().UTC()
-	for _, d := range g.Disks {
+	for _, d := range g.protected() {
 		p.add(store.Snapshot{In: v.volumeOf(d), NamedSnapshot: volume.NamedSnapshot{SnapshotRef: volume.SnapshotRef{File: d.File, Gen: d.Gen, Name: p.ID}}})
 	}
 	steps := []func() error{
-		func() error { return v.writeRecord(ctx, recordOf(p.ID), g) },
+		func() error { return v.writeRecord(ctx, recordOf(p.ID), g.pointRecordIn(v.ID)) },
 		func() error { return v.node.SnapshotAcross(ctx, p.ID, parts) },
 	}
 	if len(parts) > 1 {
@@ -178,6 +177,13 @@ func deletePoints(ctx context.Context, points []point) error {
 	for _, p := range points {
 		if err := store.DeleteSnapshots(ctx, p.disks...); err != nil {
 			return err
+		}
+		for _, d := range p.disks {
+			if kept := keptPath(d.File, p.ID); string(d.Path) == kept {
+				if err := removeKept(ctx, d.In, kept); err != nil {
+					return err
+				}
+			}
 		}
 		if err := p.home.Remove(ctx, recordOf(p.ID)); err != nil {
 			return err

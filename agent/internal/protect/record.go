@@ -1,6 +1,7 @@
 package protect
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -58,6 +59,8 @@ type record struct {
 	Disks     []Disk           `json:"disks"`
 	Elsewhere []Disk           `json:"elsewhere,omitempty"` // the disks in other volumes
 	Snapshots []byte           `json:"snapshots,omitempty"`
+	// LeftOut has the disks of a guest that are not in its point. Releases up to 0.6.0 omit and ignore it.
+	LeftOut []Disk `json:"left_out,omitempty"`
 }
 
 func (g Guest) recordIn(id volume.ID) record {
@@ -73,8 +76,16 @@ func (g Guest) recordIn(id volume.ID) record {
 	return r
 }
 
-func (v guestVolume) writeRecord(ctx context.Context, file string, g Guest) error {
-	r := g.recordIn(v.ID)
+// pointRecordIn is recordIn for a point.
+func (g Guest) pointRecordIn(id volume.ID) record {
+	leftOut := slices.DeleteFunc(slices.Clone(g.Disks), Disk.isProtected)
+	g.Disks = g.protected()
+	r := g.recordIn(id)
+	r.LeftOut = leftOut
+	return r
+}
+
+func (v guestVolume) writeRecord(ctx context.Context, file string, r record) error {
 	err := v.Write(ctx, file, r)
 	if r.Snapshots = nil; errors.Is(err, store.ErrTooLarge) {
 		err = v.Write(ctx, file, r)
@@ -94,7 +105,7 @@ func (v guestVolume) readRecord(ctx context.Context, file volume.Attr) (Guest, e
 	for i := range r.Disks {
 		r.Disks[i].Volume = v.ID
 	}
-	return Guest{ID: r.ID, Config: r.Config, Disks: slices.Concat(r.Disks, r.Elsewhere), snapshots: r.Snapshots}, err
+	return Guest{ID: r.ID, Config: r.Config, Disks: slices.Concat(r.Disks, r.Elsewhere, r.LeftOut), snapshots: r.Snapshots}, err
 }
 
 func (v guestVolume) readRecordAt(ctx context.Context, file string) (Guest, error) {
@@ -122,17 +133,29 @@ func (v guestVolume) pruneRecords(ctx context.Context, records []store.File, sav
 	}
 	others, err := v.List(ctx, pointsDir)
 	for _, f := range others {
-		if err != nil || !isAbandoned(f) {
-			continue
-		}
-		if strings.HasPrefix(f.Name, keptPrefix) {
-			err = v.node.DeleteSnapshots(ctx, v.Name, pointsDir+"/"+f.Name)
-		}
-		if err == nil {
+		switch {
+		case err != nil || !isAbandoned(f):
+		case strings.HasPrefix(f.Name, keptPrefix):
+			err = removeKept(ctx, v.Volume, pointsDir+"/"+f.Name)
+		default:
 			err = v.Remove(ctx, pointsDir+"/"+f.Name)
 		}
 	}
-	return err
+	return cmp.Or(err, v.pruneMarks(ctx))
+}
+
+// removeKept removes a kept disk with Proxmox's snapshots, if there is one at that path.
+func removeKept(ctx context.Context, v store.Volume, file string) error {
+	attr, err := v.Find(ctx, file)
+	if err != nil || attr.File == 0 {
+		return err
+	}
+	if attr.Nlink == 1 { // otherwise its restore was interrupted, and the guest still has it
+		if err := v.Node.DeleteSnapshots(ctx, v.Name, file); err != nil {
+			return err
+		}
+	}
+	return v.Remove(ctx, file)
 }
 
 // neededConfigs returns the names of the saved configurations that are the newest to name a disk of the volume

@@ -84,7 +84,7 @@ func (v guestVolume) saveConfigs(ctx context.Context, guests map[string]Guest, s
 			continue
 		}
 		name := configPrefix + id + "-" + randomName()
-		if err := v.writeRecord(ctx, recordDir+"/"+name, g); err != nil {
+		if err := v.writeRecord(ctx, recordDir+"/"+name, g.recordIn(v.ID)); err != nil {
 			return saved, fmt.Errorf("save the configuration of guest %s: %w", id, err)
 		}
 		saved = append(saved, savedConfig{name, g})
@@ -101,18 +101,22 @@ func (s *Service) BeforeRemoval(ctx context.Context, name, file string) {
 	if err != nil || id == "" {
 		return
 	}
-	if err := v.saveConfigOf(ctx, id); err != nil {
+	if err := v.saveConfigOf(ctx, id, file); err != nil {
 		s.log.Debug("cannot save a configuration before a disk is removed", "volume", name, "guest", id, "err", err)
 	}
 }
 
 // saveConfigOf saves a guest in all its volumes, this one first. At their own removals it lacks a disk already.
-func (v guestVolume) saveConfigOf(ctx context.Context, id string) error {
+func (v guestVolume) saveConfigOf(ctx context.Context, id, removed string) error {
 	inv, err := v.readInventory(id)
 	if err != nil || inv.config(id) == nil || guestformat.IsTestCopy(*inv.config(id)) {
 		return err
 	}
 	g, err := presentGuest(ctx, inv, nil)
+	if err != nil {
+		return err
+	}
+	unmarked := v.markRemoval(ctx, g, removed)
 	for _, each := range append([]store.Volume{v.Volume}, v.Others()...) {
 		if err != nil || v.node.TrashTime(each.ID) == 0 || len(g.recordIn(each.ID).Disks) == 0 {
 			continue
@@ -123,5 +127,5 @@ func (v guestVolume) saveConfigOf(ctx context.Context, id string) error {
 			_, err = in.saveConfigs(ctx, map[string]Guest{id: g}, saved)
 		}
 	}
-	return err
+	return errors.Join(err, unmarked)
 }

@@ -55,7 +55,7 @@ func sectionNamed(list []section, name string) *section {
 
 // withSnapshots returns a restored configuration with the snapshots that fit its disks, and notes about the
 // others that the guest has now.
-func (r *restoration) withSnapshots(c pve.GuestConfig) (_ pve.GuestConfig, notes []string) {
+func (r *plan) withSnapshots(c pve.GuestConfig) (_ pve.GuestConfig, notes []string) {
 	nowParent, now := parseSections(r.current.snapshots)
 	thenParent, then := parseSections(r.saved.snapshots)
 	all := slices.Concat(now, then)
@@ -87,7 +87,7 @@ func (r *restoration) withSnapshots(c pve.GuestConfig) (_ pve.GuestConfig, notes
 		text = fmt.Appendf(text, "parent: %s\n", cmp.Or(parent, ancestor(nowParent)))
 	}
 	for _, s := range kept {
-		hasMemory := s.isIn(now) || r.isUndo() // Proxmox deletes the saved memory with the snapshot
+		hasMemory := s.isIn(now) || r.isUndo // Proxmox deletes the saved memory with the snapshot
 		text = fmt.Appendf(text, "[%s]\n%s", s.name, s.Edited(func(key, value string) string {
 			switch {
 			case key == "parent":
@@ -103,7 +103,7 @@ func (r *restoration) withSnapshots(c pve.GuestConfig) (_ pve.GuestConfig, notes
 
 // fits reports whether all disks of a snapshot have it after the restore. The guest has it now, or had it at
 // the time that is restored, or both.
-func (r *restoration) fits(s section, hasNow, hadThen bool) bool {
+func (r *plan) fits(s section, hasNow, hadThen bool) bool {
 	if !hasNow && s.Value("snapstate") != "" { // it was being taken or deleted
 		return false
 	}
@@ -113,30 +113,42 @@ func (r *restoration) fits(s section, hasNow, hadThen bool) bool {
 		}
 		switch st := r.stepOf(d.Source); {
 		case st == nil || st.action == actionKeep:
-			return !hasNow && !r.isUndo()
+			return !hasNow && (!r.isUndo || !r.stillHas(d.Source, s.name))
+		case st.Source != st.source && path.Ext(st.to) != ".raw": // the section of that time names another path
+			return true
 		case path.Ext(st.to) != ".raw":
 			return !hadThen
 		case st.action == actionRollback && hasNow:
 			return false
 		default:
-			return st.action != actionRollback && !st.returns || !slices.Contains(r.history.named[st.key()], s.name)
+			return st.action != actionRollback && !st.returns || !slices.Contains(r.named[st.key()], s.name)
 		}
 	})
 }
 
-func (r *restoration) stepOf(source string) *step {
-	if at := slices.IndexFunc(r.steps, func(st step) bool { return st.Source == source }); at >= 0 {
+// stillHas reports whether a saved disk that the restore does not change still has a snapshot.
+func (r *plan) stillHas(source, snapshot string) bool {
+	then := r.saved.diskNamed(source)
+	if then == nil { // it is on another storage
+		return KeyOf(r.config, source) != ""
+	}
+	return r.files[then.place()].File == then.File && (path.Ext(source) != ".raw" || slices.Contains(r.named[then.key()], snapshot))
+}
+
+// stepOf returns the step whose disk has a volume ID afterwards, or nil.
+func (r *plan) stepOf(source string) *step {
+	if at := slices.IndexFunc(r.steps, func(st step) bool { return st.source == source }); at >= 0 {
 		return &r.steps[at]
 	}
 	return nil
 }
 
 // lossNote describes a snapshot that the guest loses. Its raw disks keep theirs, for the undo.
-func (r *restoration) lossNote(s section) string {
+func (r *plan) lossNote(s section) string {
 	note := fmt.Sprintf("Its snapshot %s in Proxmox does not fit the restored disks, and is removed from its configuration. The undo brings it back.", s.name)
 	for _, d := range r.current.Disks {
-		if st := r.stepOf(d.Source); slices.Contains(r.history.named[d.key()], s.name) && (st == nil || st.action != actionReplace) {
-			note += fmt.Sprintf(" Otherwise free its name with: trinas image delete-snapshot %s %s %s", r.volumeOf(d).Name, s.name, d.Path)
+		if st := r.stepOf(d.Source); slices.Contains(r.named[d.key()], s.name) && (st == nil || st.action != actionReplace) {
+			note += fmt.Sprintf(" Otherwise free its name with: trinas image delete-snapshot %s %s %s", r.names[d.Volume], s.name, d.Path)
 		}
 	}
 	return note

@@ -34,7 +34,7 @@ const (
 	// ofStrayDisk: no configuration has named the disk. It may be the target of a failed move, or the
 	// half-written disk of an aborted restore from a backup.
 	ofStrayDisk removal = iota
-	// ofSpareDisk: the guest has continued without it. It was unused, or one of several that was moved.
+	// ofSpareDisk: the guest has continued without it. It was unused, or was moved.
 	ofSpareDisk
 	// ofGuest: the guest was destroyed or overwritten, or it lacks the disk now.
 	ofGuest
@@ -52,7 +52,7 @@ type chooser struct {
 // only if the guest has lost something with it, unless the request asks for the trash.
 func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (found source, err error) {
 	c := chooser{Service: s, req: req}
-	if c.history, err = s.historyOf(ctx, req.Volume); err != nil {
+	if err := c.readHistory(ctx); err != nil {
 		return found, err
 	}
 	points := c.history.points[req.Guest]
@@ -85,6 +85,23 @@ func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (f
 	return found, c.checkFound(found)
 }
 
+// readHistory reads the volumes that answer. Only that of the guest's system disk is needed to tell which of its
+// points is the newest.
+func (c *chooser) readHistory(ctx context.Context) (err error) {
+	if c.req.Volume != "" || c.node.IsWitness() {
+		c.history, err = c.historyOf(ctx, c.req.Volume)
+		return err
+	}
+	if c.history, err = c.Service.history(ctx); err != nil || len(c.history.unknown) == 0 || c.req.From != "" {
+		return err
+	}
+	volumes, err := c.VolumesOf(c.req.Guest)
+	if len(volumes) > 0 && c.history.unknown[volumes[0]] != nil {
+		return fmt.Errorf("%w; for a point in another volume, give its ID from trinas points %s to --at", c.history.unknown[volumes[0]], c.req.Guest)
+	}
+	return err
+}
+
 // mayBeLastState reports whether a removed disk that no saved configuration names can still have been the guest's.
 // That requires that the guest is gone, and that its newest point, if it has one, has that disk.
 func (c *chooser) mayBeLastState(trash source, newest *point) bool {
@@ -95,6 +112,8 @@ func (c *chooser) checkFound(found source) error {
 	switch req := c.req; {
 	case found.id != "":
 		return nil
+	case c.history.absence() != nil && req.Volume == "":
+		return fmt.Errorf("the volumes that answer have no such state of it: %w", c.history.absence())
 	case req.From != "":
 		return fmt.Errorf("%.80q is neither one of its points nor one of its disks in the trash: see trinas points %s and trinas trash list", req.From, req.Guest)
 	case !req.At.IsZero():
@@ -182,12 +201,16 @@ func (c *chooser) bestTrash(ctx context.Context) (best source, kind removal, err
 		if err != nil {
 			return best, kind, err
 		}
+		marks, err := readMarks(ctx, in)
+		if err != nil {
+			return best, kind, err
+		}
 		for _, t := range trash {
 			if t.In.ID != v.ID {
 				continue
 			}
 			next := source{guestVolume: v, history: c.history, id: t.Name, time: t.Time(), removed: t}
-			if its := c.kindOf(t, newestNaming(saved, keyOf(t))); best.id == "" || its > kind || its == kind && next.isNewer(best) {
+			if its := c.kindOf(t, newestNaming(saved, keyOf(t)), marks); best.id == "" || its > kind || its == kind && next.isNewer(best) {
 				best, kind = next, its
 			}
 		}
@@ -196,14 +219,14 @@ func (c *chooser) bestTrash(ctx context.Context) (best source, kind removal, err
 }
 
 // kindOf judges a removal. was is the last saved guest that had the disk, or nil.
-func (c *chooser) kindOf(t store.Snapshot, was *Guest) removal {
+func (c *chooser) kindOf(t store.Snapshot, was *Guest, marks lineage) removal {
 	now := c.present
 	switch {
 	case was == nil:
 		return ofStrayDisk
-	case was.disk(keyOf(t)).Unused:
+	case was.disk(keyOf(t)).Unused, slices.ContainsFunc(marks, func(m mark) bool { return m.kind == removedDetached && m.fileKey == keyOf(t) }):
 		return ofSpareDisk
-	case now.Config == nil || now.incomplete || now.Changing():
+	case now.Config == nil || now.lacksDisk || now.Changing():
 		return ofGuest
 	case slices.ContainsFunc(was.Disks, func(d Disk) bool { return !d.Unused && !d.isCloudInit() && now.disk(d.key()) != nil }):
 		return ofSpareDisk

@@ -40,7 +40,7 @@ func (r *restoration) runIfStopped(ctx context.Context, req control.RestoreReque
 // checkStopped refuses a guest that has an active disk. With idle, Proxmox has said that the guest is stopped,
 // and only a disk that is open counts.
 func (r *restoration) checkStopped(ctx context.Context, idle bool) error {
-	for _, d := range r.affected().Disks {
+	for _, d := range r.affected().protected() {
 		in := r.volumeOf(d)
 		state, err := r.node.ImageState(ctx, in.Name, string(d.Path))
 		switch {
@@ -73,7 +73,7 @@ func (r *restoration) checkClosed(ctx context.Context, in store.Volume, file str
 
 // releaseAll ends the activations of a stopped guest's disks.
 func (r *restoration) releaseAll(ctx context.Context) error {
-	for _, d := range r.affected().Disks {
+	for _, d := range r.affected().protected() {
 		in := r.volumeOf(d)
 		state, err := r.node.ImageState(ctx, in.Name, string(d.Path))
 		if err == nil && len(state.Writers) > 0 {

@@ -1,6 +1,7 @@
 package protect
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -41,7 +42,7 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 		}
 		if err == nil {
 			cloned = append(cloned, *st)
-			err = patch(ctx, st.in, st.temp, st.patches)
+			err = cmp.Or(patch(ctx, st.in, st.temp, st.patches), r.markClone(ctx, *st))
 		}
 		if err != nil {
 			return "", fmt.Errorf("%s in volume %s: %w", st.to, st.in.Name, err)
@@ -53,13 +54,40 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 	if err := r.switchDisks(ctx, undo); err != nil {
 		return undo, fmt.Errorf("%w: %w", control.ErrPartlyRestored, err)
 	}
+	for _, v := range r.client.Volumes() {
+		if r.history.order[v.ID] != nil || v.ID == r.ID {
+			_ = v.Briefly(ctx, func(ctx context.Context) error { return endSuccession(ctx, v, r.target) }) // the restore is complete
+		}
+	}
 	return undo, nil
+}
+
+// markClone records that a step's clone, and the file that it replaces, are the saved disk.
+func (r *restoration) markClone(ctx context.Context, st step) error {
+	if r.isCopy || r.saved.mirrored && (st.action == actionCreate || st.isBase() || r.out.ReplacesOther) {
+		return nil
+	}
+	disk := st.Disk
+	if r.saved.mirrored { // the guest's earlier points here have the occupant
+		disk.File = st.occupant.File
+	}
+	clone, err := st.in.Find(ctx, st.temp)
+	files := []volume.Attr{clone}
+	if st.action == actionReplace && !r.out.ReplacesOther && !st.isBase() {
+		files = append(files, st.occupant)
+	}
+	for _, f := range files {
+		if err == nil {
+			err = writeMark(ctx, st.in, mark{disk.markKind(), r.target, fileKey{st.Volume, f.File}, f.Gen, r.identity(disk).file})
+		}
+	}
+	return err
 }
 
 // takeUndoPoint returns "" if the guest has no disks now.
 func (r *restoration) takeUndoPoint(ctx context.Context) (id string, err error) {
 	g := r.affected()
-	if len(g.Disks) == 0 {
+	if len(g.protected()) == 0 {
 		return "", nil
 	}
 	home := r.homeOf(g)
@@ -67,7 +95,7 @@ func (r *restoration) takeUndoPoint(ctx context.Context) (id string, err error) 
 	if err != nil {
 		return "", err
 	}
-	r.history.named = h.named
+	r.named = h.named
 	owner, err := home.presentHolder(ctx, h, g)
 	if err != nil {
 		return "", err
@@ -110,7 +138,7 @@ func keptPath(file volume.FileID, undo string) string {
 
 // replace puts a step's file in the place of its occupant.
 func (r *restoration) replace(ctx context.Context, st step, undo string) error {
-	if len(r.history.named[fileKey{st.Volume, st.occupant.File}]) > 0 {
+	if len(r.named[fileKey{st.Volume, st.occupant.File}]) > 0 {
 		dir, err := st.in.MakeDir(ctx, pointsDir)
 		if err == nil {
 			err = r.doUnfenced(ctx, st, volume.Op{Kind: volume.Link, File: st.occupant.File, Gen: st.occupant.Gen,

@@ -39,7 +39,11 @@ func (m mirror) findPoint(ctx context.Context, req control.RestoreRequest) (out 
 		return out, err
 	}
 	from := newest(copies)
-	saved, links, err := m.readCopy(ctx, from)
+	saved, err := m.readCopy(ctx, from)
+	if err != nil {
+		return out, err
+	}
+	links, err := checkImages(ctx, from, saved.Disks)
 	if err != nil {
 		return out, err
 	}
@@ -54,15 +58,12 @@ func (m mirror) findPoint(ctx context.Context, req control.RestoreRequest) (out 
 	return out, nil
 }
 
-// readCopy reads and checks what the source has sent.
-func (m mirror) readCopy(ctx context.Context, from point) (saved manifest, links []imageLinks, err error) {
+// readCopy reads and checks the manifest that the source has sent.
+func (m mirror) readCopy(ctx context.Context, from point) (saved manifest, err error) {
 	if err = m.Read(ctx, m.path(copiesDir, from.guest, from.id), &saved); errors.Is(err, store.ErrNoRecord) {
-		return saved, nil, fmt.Errorf("%s: %w: choose another copy", from.name, err)
+		return saved, fmt.Errorf("%s: %w: choose another copy", from.name, err)
 	}
-	if err = cmp.Or(err, saved.check()); err == nil {
-		links, err = checkImages(ctx, from, saved.Disks)
-	}
-	return saved, links, err
+	return saved, cmp.Or(err, saved.check())
 }
 
 // RecordTest implements control.PointReader.

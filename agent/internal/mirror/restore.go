@@ -130,7 +130,19 @@ func (p pair) lastRunning(ctx context.Context, copies []point) time.Time {
 // localize describes a copy as a guest of this cluster, without anything that reaches beyond its own
 // disks. Of a disk's path it takes only the file name.
 func (s *Service) localize(ctx context.Context, m mirror, all shelf, from point, req control.RestoreRequest, c *protect.Copy) (notes []string, lostIDMap bool, err error) {
-	saved, backing, err := m.readCopy(ctx, from)
+	saved, err := m.readCopy(ctx, from)
+	if err != nil {
+		return nil, false, err
+	}
+	saved.Disks = slices.DeleteFunc(saved.Disks, func(d manifestDisk) bool {
+		isLost := from.disk(d.Path) == nil
+		if isLost {
+			c.Missing = append(c.Missing, fmt.Sprintf("%s (%s)", cmp.Or(clip(protect.KeyOf(saved.Config, d.Source)), "a file"), clip(d.Path)))
+			c.Absence = from.unknown
+		}
+		return isLost
+	})
+	backing, err := checkImages(ctx, from, saved.Disks)
 	if err != nil {
 		return nil, false, err
 	}

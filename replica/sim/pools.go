@@ -144,3 +144,9 @@ func (d mountedFS) Path(name string) string             { return d.now().Path(na
 func (d mountedFS) Open(name string, mode disk.Mode) (disk.File, error) {
 	return d.now().Open(name, mode)
 }
+
+// UnmountPool takes a pool's disk away from a node, until mount is called.
+func (c *Cluster) UnmountPool(id uint64, pool string) (mount func()) {
+	d := c.mount(id, pool, nil)
+	return func() { c.mount(id, pool, d) }
+}

@@ -403,7 +403,8 @@ func (g *Group) createRules(c Config) {
 	opt := &g.opt
 	g.activations = activations{volume: g.Volume, host: g.host}
 	g.space = spaceRules{self: g.self, reserveBytes: opt.ReserveBytes, inFlightBytes: opt.inFlightBytes(), clock: opt.Clock,
-		logIsFull: g.wal.Cramped, host: g.host, net: g.net, volume: g.Volume, lease: &g.lease, reported: map[uint64]FreeSpace{}}
+		logIsFull: g.wal.Cramped, host: g.host, net: g.net, volume: g.Volume, lease: &g.lease,
+		reported: map[uint64]FreeSpace{}, lastReported: map[uint64]FreeSpace{}}
 	g.entryFilter = entryFilter{space: &g.space, applied: &g.applied, freeAheadSoon: g.freeAheadSoon}
 	g.pacer.queue = g.proposed.queue
 	g.pacer.reset(0, opt)

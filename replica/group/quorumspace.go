@@ -12,6 +12,7 @@ import (
 // lead forgets the reports of an earlier leadership.
 func (s *spaceRules) lead() {
 	clear(s.reported)
+	clear(s.lastReported)
 	s.shortSince.Store(0)
 	s.update()
 }
@@ -19,7 +20,7 @@ func (s *spaceRules) lead() {
 // note records the free space that a replica has reported.
 func (s *spaceRules) note(node uint64, r FreeSpace) {
 	if r != 0 && s.reported[node] != r { // 0: not reported
-		s.reported[node] = r
+		s.reported[node], s.lastReported[node] = r, r
 		s.update()
 	}
 }
@@ -108,7 +109,7 @@ func (s *spaceRules) update() {
 // mayHaveAmpleMajority reports whether the members with data are a majority without those that are known to lack space.
 func (s *spaceRules) mayHaveAmpleMajority(own FreeSpace) bool {
 	return s.lease.voters.CommittedIndex(voterValue(func(node uint64) uint64 {
-		r := s.reported[node]
+		r := s.lastReported[node]
 		if node == s.self {
 			r = own
 		}

@@ -25,6 +25,8 @@ type spaceRules struct {
 	lease *leaseKeeper // knows the voters, and when they have answered
 	// reported has the free space of the members that answer this leader. A full disk is not 0, because it has flags.
 	reported map[uint64]FreeSpace
+	// lastReported also has the members that no longer answer.
+	lastReported map[uint64]FreeSpace
 
 	majority atomic.Uint64 // as leader: the free space that a majority has
 	// majorityDataBytes is the same for the data disks alone, whether or not the logs have space.

@@ -25,7 +25,7 @@ func (o ownFreeSpace) Room() FreeSpace { return o.has }
 // newSpaceRules returns the rules of node 1, with a reserve of 100 MiB.
 func newSpaceRules(own FreeSpace, told map[uint64]FreeSpace, lost map[uint64]bool, voters quorum.JointConfig) *spaceRules {
 	s := &spaceRules{self: 1, host: ownFreeSpace{has: own}, net: reached{lost: lost}, reserveBytes: 100 << 20,
-		lease: &leaseKeeper{voters: voters}, reported: told}
+		lease: &leaseKeeper{voters: voters}, reported: told, lastReported: told}
 	s.update()
 	return s
 }

@@ -197,7 +197,7 @@ var (
 
 // command runs trinas restore, and repeats it with the flags that its refusals advise. Each flag must end its refusal.
 func (s *lifeSite) command(req *control.RestoreRequest) (done control.Restored, err error) {
-	for allowed, waited := []string(nil), false; ; {
+	for allowed := []string(nil); ; {
 		asked := *req
 		if done, err = takeover.PlanRestore(s.t.Context(), s, s.proxmox, &asked); err == nil {
 			asked.Volume, asked.From = done.Volume, done.From
@@ -210,16 +210,14 @@ func (s *lifeSite) command(req *control.RestoreRequest) (done control.Restored, 
 			req.Partial = true
 		case advises("--allow") && allowed == nil:
 			for _, m := range allowFlag.FindAllStringSubmatch(err.Error(), -1) {
-				if _, value, _ := strings.Cut(m[1], ": "); ownerOf(value) == 0 || strconv.Itoa(ownerOf(value)) == req.Guest {
+				disks := pve.GuestConfig{Text: []byte(m[1])}.Disks()
+				if len(disks) == 0 || strconv.Itoa(ownerOf(disks[0].Source)) == req.Guest {
 					s.t.Fatalf("a harmless line needs a confirmation: %v", err)
 				}
 				allowed = append(allowed, m[1])
 			}
 		case advises("with --as NUMBER") && req.As == "":
 			req.As = "900"
-		case advises("try again in a minute") && !waited:
-			time.Sleep(time.Minute)
-			waited = true
 		case advises("add --"):
 			s.t.Fatalf("the advice has not helped %+v: %v", *req, err)
 		default:

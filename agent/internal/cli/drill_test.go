@@ -130,7 +130,7 @@ func events(t *testing.T, a agenttest.Agent) {
 	}
 	moves, shared := 0, 0
 	for line := range strings.Lines(out) {
-		if strings.Contains(line, " primary ") && strings.Contains(line, "primary of volume vm") {
+		if strings.Contains(line, "became the primary of volume vm") {
 			moves++
 			if strings.Contains(line, "n1") && strings.Count(line, ",") >= 2 {
 				shared++

@@ -395,6 +395,9 @@ func (g *Group) awaitCheckpoint() error {
 		case errors.Is(err, volume.ErrNoSpace):
 			g.resync.setWaiting(waitsForSpace)
 			pause = fullPause
+			if err := g.freeAhead(); err != nil {
+				return err
+			}
 		case !errors.Is(err, volume.ErrBusy):
 			return err
 		}

@@ -164,7 +164,8 @@ func TestReferences_LateThirdReplica(t *testing.T) {
 		}
 		r.slowDisk(3, 0)
 		r.Net.SetPort(3, Port{BytesPerSecond: port / 2})
-		if share := r.speed(10*time.Second) / port; share < 0.4 || share > 0.6 || !named() {
+		// The backlog may grow by almost two seconds of writes, so a short measurement would be too high.
+		if share := r.speed(30*time.Second) / port; share < 0.4 || share > 0.6 || !named() {
 			t.Errorf("beside a slow replica, the guest gets %.2f of a port; health names it: %t", share, named())
 		}
 		stop()

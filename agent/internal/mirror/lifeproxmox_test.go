@@ -69,7 +69,7 @@ func (l *life) isBound(d pve.ConfigDisk) bool {
 func (l *life) create() bool {
 	n, template := l.next(), l.before.configs[oneOf(l, lifeGuests...)]
 	l.guest.Kind, l.guest.Node = "vm", "node1"
-	l.guest.Text = fmt.Appendf(nil, "name: %s\nsmbios1: uuid=00000000-0000-0000-0000-%012d\n", oneOf(l, "shop", "mail"), n)
+	l.guest.Text = fmt.Appendf(nil, "boot: order=scsi0\nname: %s\nsmbios1: uuid=00000000-0000-0000-0000-%012d\n", oneOf(l, "shop", "mail"), n)
 	storage, base, _ := strings.Cut(template.Value("scsi0"), ":")
 	switch {
 	case isTemplate(template) && path.Ext(base) == ".qcow2":

@@ -260,6 +260,10 @@ func TestConditions_KnownCases(t *testing.T) {
 		for _, each := range []nodeCondition{{isFull, 3}, {hasSlowLog, 1}, {hasSlowLog, 2}} {
 			r.afflict(each)
 		}
+		// Overwrites reveal the slow logs, and keep the full node up to date. An election takes seconds with such logs.
+		for range 40 {
+			c.doWithin(10*time.Second, 1, c.bulk, writeOp(c.image, 0, pattern(1)))
+		}
 		for slot := range uint64(20) {
 			c.doWithin(3*time.Second, 1, c.bulk, writeOp(c.image, poolImageBytes+slot*65536, pattern(1)))
 		}

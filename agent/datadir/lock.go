@@ -43,12 +43,13 @@ func lock(dir string, how int) (*Lock, error) {
 	return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
 }
 
-// Release returns the directory up. It may be called twice.
+// Release unlocks the directory. It may be called twice.
 func (l *Lock) Release() error {
 	if l.dir == nil {
 		return nil
 	}
-	err := l.dir.Close()
+	// Closing is not enough: a child process shares the lock between its fork and its exec.
+	err := errors.Join(syscall.Flock(int(l.dir.Fd()), syscall.LOCK_UN), l.dir.Close())
 	l.dir = nil
 	return err
 }

@@ -3,6 +3,7 @@ package datadir
 import (
 	"errors"
 	"os"
+	"syscall"
 	"testing"
 )
 
@@ -55,4 +56,22 @@ func TestLock_NoDirectory(t *testing.T) {
 	if _, err := Shared(t.TempDir() + "/none"); !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("got %v, want not exist", err)
 	}
+}
+
+// Goal: a child process that is just being started does not keep a released lock.
+func TestLock_ReleasedBesideChild(t *testing.T) {
+	dir := t.TempDir()
+	l, err := Exclusive(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	inherited, err := syscall.Dup(int(l.dir.Fd()))
+	if err = errors.Join(err, l.Release()); err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Close(inherited)
+	if l, err = Exclusive(dir); err != nil {
+		t.Fatal(err)
+	}
+	l.Release()
 }

@@ -8,6 +8,7 @@ package agenttest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -90,7 +91,11 @@ func Start(t *testing.T, c config.Config, run RunFunc) (client *control.Client, 
 		cancel()
 		return <-ended
 	}
-	t.Cleanup(func() { stop() })
+	t.Cleanup(func() {
+		if err := stop(); err != nil && t.Failed() {
+			t.Logf("the agent of node %s has ended with: %v", c.Node.Name, err)
+		}
+	})
 	return client, stop
 }
 
@@ -155,14 +160,17 @@ func WaitFor(t *testing.T, client *control.Client, what string, wanted func(cont
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+	var last control.Status // the answer before the timeout
+	var lastErr error
 	for ; ; time.Sleep(20 * time.Millisecond) {
 		st, err := client.Status(ctx)
 		if err == nil && wanted(st) {
 			return
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("no %s in time: %+v, %v", what, st, err)
+			t.Fatalf("no %s in time: %+v, %v", what, last, errors.Join(lastErr, err))
 		}
+		last, lastErr = st, err
 	}
 }
 

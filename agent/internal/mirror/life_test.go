@@ -156,7 +156,7 @@ func (l *life) awaitScheduledPoint() (id string) {
 		}
 	}
 	l.must(l.service().Protect.Protect(ctx, in, control.ProtectRequest{Guest: l.id(), Inherit: true}))
-	time.Sleep(time.Second) // a round may be under way
+	time.Sleep(time.Second) // a round may still be running
 	return id
 }
 

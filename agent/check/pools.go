@@ -94,7 +94,8 @@ func checkPoolDataset(ctx context.Context, h Host, dataset string) []Finding {
 	if err != nil {
 		return []Finding{unreadProperties(err)}
 	}
-	return orSuitable(dataset, slices.Concat(judgeDurability(dataset, p), judgeOverhead(dataset, p), judgeDataDataset(dataset, p)))
+	return orSuitable(dataset, slices.Concat(judgeDurability(dataset, p), judgeOverhead(dataset, p), judgeDataDataset(dataset, p),
+		h.judgeSharedSpace(dataset, p)))
 }
 
 func judgePoolSync(dir string, sorted []time.Duration) Finding {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"trinas/agent/config"
 	"trinas/agent/internal/filesystem"
+	"trinas/agent/internal/sizing"
 )
 
 // zfsRecordBytes is the largest record size that suits guests' small writes: each rewrites a whole record.
@@ -15,7 +15,7 @@ const zfsRecordBytes = 16 << 10
 // checkZFS reads the properties of the datasets under the data directory and the log. trinas-filesystems(7) has the reasons.
 func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 	logDir, separate := h.logDir(s)
-	dirs := []string{s.Config.DataDir}
+	dirs, logBytes := []string{s.Config.DataDir}, sizing.LogReservation(s.Config.Log)
 	if separate {
 		dirs = append(dirs, logDir)
 	}
@@ -34,16 +34,17 @@ func checkZFS(ctx context.Context, s Subject, h Host) []Finding {
 		switch {
 		case s.isWitness():
 		case dir == logDir:
-			found = append(append(found, judgeOverhead(m.Source, p)...), judgeLogDataset(m.Source, p, logReservation(s))...)
+			found = append(append(found, judgeOverhead(m.Source, p)...), judgeLogDataset(m.Source, p, logBytes)...)
 		case m.Dir == "/": // its properties are not for trinas to choose
 			pool, _, _ := strings.Cut(m.Source, "/")
 			found = append(found, zfsCheck.warning(fmt.Sprintf("%s is on the root dataset %s, whose record size and snapshots do not suit guests' disks", dir, m.Source),
-				fmt.Sprintf("zfs create -o recordsize=16K -o compression=on -o mountpoint=%s %s/trinas, %s", dir, pool, moveAdvice)))
+				"trinas prepare "+pool+", and then the step that it names"))
 		default:
 			found = append(append(found, judgeOverhead(m.Source, p)...), judgeDataDataset(m.Source, p)...)
+			found = append(found, h.judgeSharedSpace(m.Source, p)...)
 			if !separate {
 				found = append(found, zfsCheck.warning(fmt.Sprintf("the log shares dataset %s with the volumes, so a full pool stops it too", m.Source),
-					fmt.Sprintf("zfs create -o recordsize=128K -o reservation=%s -o mountpoint=%s %s/log, %s", mebibytes(logReservation(s)), logDir, m.Source, moveAdvice)))
+					fmt.Sprintf("zfs create -o recordsize=128K -o reservation=%s -o mountpoint=%s %s/log, %s", mebibytes(logBytes), logDir, m.Source, moveAdvice)))
 			}
 		}
 		out = append(out, orSuitable(m.Source, found)...)
@@ -60,15 +61,6 @@ func orSuitable(dataset string, found []Finding) []Finding {
 		return []Finding{zfsCheck.ok("dataset %s has suitable properties", dataset)}
 	}
 	return found
-}
-
-// logReservation returns the space to reserve for the log. A derived limit would follow the pool's
-// free space, and the log shrinks when that is low, so a fixed amount is enough for it.
-func logReservation(s Subject) uint64 {
-	if s.Config.Log.Limit == config.Auto {
-		return 2 << 30
-	}
-	return uint64(s.Config.Log.Limit)
 }
 
 const moveAdvice = "while the agent is stopped and that directory is moved aside (man trinas-filesystems has the steps)"
@@ -103,13 +95,25 @@ func judgeOverhead(dataset string, p filesystem.Properties) (out []Finding) {
 func judgeDataDataset(dataset string, p filesystem.Properties) (out []Finding) {
 	if size := p.Bytes("recordsize"); size > zfsRecordBytes {
 		out = append(out, zfsCheck.warning(fmt.Sprintf("dataset %s has recordsize=%dK, all of which each write of 4 KiB rewrites", dataset, size>>10),
-			fmt.Sprintf("zfs set recordsize=16K %s; existing images keep theirs until trinas volume rebuild", dataset)))
+			fmt.Sprintf("zfs set recordsize=16K %s; existing images keep theirs until trinas node move-data or trinas pool move copies them", dataset)))
 	}
 	if p["compression"] == "off" {
 		out = append(out, zfsCheck.warning(fmt.Sprintf("dataset %s has compression=off, so a partly used record takes its whole size", dataset),
 			"zfs set compression=on "+dataset))
 	}
 	return out
+}
+
+// judgeSharedSpace finds a dataset that competes with the host's root for the space of its pool.
+func (h Host) judgeSharedSpace(dataset string, p filesystem.Properties) []Finding {
+	pool, _, _ := strings.Cut(dataset, "/")
+	limit, reserved := max(p.Bytes("quota"), p.Bytes("refquota")), max(p.Bytes("reservation"), p.Bytes("refreservation"))
+	if root, _ := h.mountOf("/"); root.Type != "zfs" || !strings.HasPrefix(root.Source, pool+"/") || limit > 0 && reserved > 0 {
+		return nil
+	}
+	size := mebibytes(p.Bytes("used") + p.Bytes("available")/5*4)
+	return []Finding{zfsCheck.warning(fmt.Sprintf("dataset %s lacks a quota or a reservation, so the guests and the host's root can take each other's space", dataset),
+		fmt.Sprintf("zfs set quota=%s reservation=%[1]s %s", size, dataset))}
 }
 
 func judgeLogDataset(dataset string, p filesystem.Properties, limitBytes uint64) []Finding {

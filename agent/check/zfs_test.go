@@ -34,9 +34,11 @@ func TestZFS_Properties(t *testing.T) {
 			"warning|sync=always|zfs set sync=standard tank/trinas", "warning|direct=always|zfs set direct=disabled tank/trinas", "warning|snapshots|zfs destroy",
 			"warning|compression=off|zfs set compression=on tank/trinas",
 			"error|sync=disabled|zfs set sync=standard tank/trinas/log", "warning|log.limit|zfs set reservation=2048M tank/trinas/log"}},
-		"root dataset": {mounts: "rpool/ROOT/pve-1 / zfs rw 0 0\n", data: "recordsize=131072", want: []string{"warning|root dataset|mountpoint=/data rpool/trinas,"}},
-		"witness":      {mounts: data, data: "recordsize=131072 sync=disabled", witness: true, want: []string{"error|sync=disabled|zfs set"}},
-		"no program":   {mounts: data, want: []string{"warning|cannot be read|as root"}},
+		"root dataset": {mounts: "rpool/ROOT/pve-1 / zfs rw 0 0\n", data: "recordsize=131072", want: []string{"warning|root dataset|trinas prepare rpool,"}},
+		"beside the root": {mounts: "tank/ROOT/pve-1 / zfs rw 0 0\n" + both, data: "used=1048576 available=5242880", log: goodLog,
+			want: []string{"warning|each other's space|zfs set quota=5M reservation=5M tank/trinas", "ok|tank/trinas/log has"}},
+		"witness":    {mounts: data, data: "recordsize=131072 sync=disabled", witness: true, want: []string{"error|sync=disabled|zfs set"}},
+		"no program": {mounts: data, want: []string{"warning|cannot be read|as root"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := fakeHost(t, map[string]string{"proc/self/mounts": c.mounts})

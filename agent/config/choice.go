@@ -31,7 +31,7 @@ type Choice struct {
 	File string `toml:"-"`
 }
 
-const choiceHeader = `# Written by trinas init, trinas join and trinas node move-data. The node uses data_dir from this
+const choiceHeader = `# Written by trinas prepare, init, join and node move-data. The node uses data_dir from this
 # file for as long as data_dir in the configuration file has the value of instead_of.
 `
 

@@ -19,9 +19,10 @@ func (c *cli) initCommand() *cobra.Command {
 		Long: `Creates a cluster with this node as its first member, and prints the command that joins the next
 node. The agent must be running, with an empty data directory.
 
---data-dir puts the data on another disk than that of /var/lib/trinas. The directory is created if
-its parent exists. --network selects the storage network, in which this host needs an address. Nodes
-that join later inherit both. Without --network, traffic uses the address of the host name.
+The data goes to the directory of "trinas prepare", and otherwise to /var/lib/trinas. --data-dir
+names another, which is created if its parent exists. --network selects the storage network, in
+which this host needs an address. Nodes that join later inherit both. Without --network, traffic
+uses the address of the host name.
 
 The command prints the disk and the network. It warns if the data is on the root file system, or the
 traffic on corosync's link. It never edits trinas.toml: --data-dir overrides data_dir through
@@ -30,7 +31,7 @@ trinas.auto.toml, and a --network that contradicts a key in [peer] is refused.
 On Proxmox the other nodes of the Proxmox cluster join automatically, seconds after their agents
 start. Their invitations are in /etc/pve/priv/trinas, which only root can read. See pve.dir in
 trinas.toml(5).`,
-		Example: `  trinas init --name office --data-dir /srv/trinas --network 192.0.2.0/24`,
+		Example: `  trinas init --name office --network 192.0.2.0/24`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			options, err := choices.options(cmd)
@@ -73,10 +74,10 @@ func (c *cli) joinCommand() *cobra.Command {
 directory.
 
 The node inherits the storage network and the data directory that were chosen on that member, unless
---network, --data-dir or its own trinas.toml say otherwise. The join is refused if this host has no
-address in that network, or lacks a data disk at that directory. If there is no storage network, the
-node advertises the address from which it reaches ADDRESS. The command prints the disk and the
-network, with the same warnings as "trinas init".
+--network, --data-dir, "trinas prepare" or its own trinas.toml say otherwise. The join is refused if
+this host has no address in that network, or lacks a data disk at that directory. If there is no
+storage network, the node advertises the address from which it reaches ADDRESS. The command prints
+the disk and the network, with the same warnings as "trinas init".
 
 A join that fails or is interrupted leaves nothing behind. Fix the cause and run it again: the token
 stays valid for its hour, or until a node has joined with it.

@@ -42,9 +42,9 @@ func New(version string, out, errOut io.Writer) *cobra.Command {
 		Long: `trinas keeps volumes on the disks of several nodes, and serves them on every node over NFS and NBD.
 A write is acknowledged once a majority of the volume's nodes has it on disk.
 
-To set up a cluster, run "trinas init" on the first node, "trinas join" on the others, and then
-"trinas volume create". "trinas health" says whether all is well. The manual is in
-/usr/share/doc/trinas/docs, or below the PREFIX of "make install".
+To set up a cluster, run "trinas prepare" on each node, "trinas init" on the first, "trinas join" on
+the others, and then "trinas volume create". "trinas health" says whether all is well. The manual is
+in /usr/share/doc/trinas/docs, or below the PREFIX of "make install".
 
 Where a command takes VOLUME|GUEST, a guest's number stands for its part of each volume that it
 uses. The JSON then has one result for each volume, as it has for "trinas image list" without one.`,
@@ -82,8 +82,8 @@ func (c *cli) addCommands(root *cobra.Command) {
 		root.AddCommand(commands...)
 	}
 	group("setup", "Set up the cluster:",
-		c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.poolCommand(), c.keysCommand(),
-		c.checkCommand(), c.haCommand(), c.agentCommand())
+		c.prepareCommand(), c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.poolCommand(),
+		c.keysCommand(), c.checkCommand(), c.haCommand(), c.agentCommand())
 	group("volumes", "Manage volumes and their files:",
 		c.volumeCommand(), c.imageCommand(), c.lsCommand(), c.dfCommand())
 	group("protect", "Protect and restore guests:",

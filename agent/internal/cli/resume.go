@@ -38,9 +38,10 @@ func (c *cli) nodeResume() *cobra.Command {
 pools. Run it after the host's system disk was lost and reinstalled. Nothing is erased, and the node
 only catches up on the writes that it has missed.
 
-Give the host its old name, and mount the data disk and the pools' disks where they were. Without
-DIR, the command searches the mounted disks. It also gives the files to the user trinas, whose ID
-may have changed. Repeat it for a pool whose disk you mount later.
+Give the host its old name, and mount the data disk and the pools' disks where they were, for
+example with "trinas prepare". Without DIR, the command searches the mounted disks. It also gives
+the files to the user trinas, whose ID may have changed. Repeat it for a pool whose disk you mount
+later.
 
 Settings in trinas.toml were on the system disk: set them again first.`,
 		Example: `  trinas node resume
@@ -120,7 +121,7 @@ func dirToResume(h setup.Host, args []string) (string, error) {
 func giveToAgent(h setup.Host, dir string, m replica.Membership, isCurrent bool) error {
 	user, isService := grant.OwnerOf(config.Default().StateDir)
 	if isService = isService && filepath.Clean(h.ConfigFile) == config.Path; !isService {
-		return h.Resume(dir)
+		return h.Choose(dir)
 	}
 	for _, p := range m.Pools {
 		if err := user.GivePool(p.Path); err != nil {
@@ -137,7 +138,7 @@ func giveToAgent(h setup.Host, dir string, m replica.Membership, isCurrent bool)
 	if err != nil {
 		return fmt.Errorf("give %s to the user %s: %w", dir, grant.UserName, err)
 	}
-	return user.Do(func() error { return h.Resume(dir) })
+	return user.Do(func() error { return h.Choose(dir) })
 }
 
 // resumeTimeout is how long the agent may take to open the node. A large volume takes minutes.

@@ -111,8 +111,8 @@ func (d *daemon) checkNotMoved() error {
 	return fmt.Errorf("the data directory has changed to %s since the agent started: start the agent again", choice.DataDir)
 }
 
-// followChoice asks for another run if trinas node resume has chosen a data directory. It is for an agent that
-// has no node.
+// followChoice asks for another run if trinas prepare or trinas node resume has chosen a data directory. It is
+// for an agent that has no node.
 func (d *daemon) followChoice() error {
 	if d.configFile == "" || !d.entering.TryLock() { // a cluster is being created or joined
 		return nil

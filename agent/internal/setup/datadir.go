@@ -25,6 +25,9 @@ import (
 // chooseDataDir sets p.DataDir. The first of these decides: --data-dir, a directory that this host
 // has configured or chosen earlier, the member's directory, and the default.
 func (h Host) chooseDataDir(r Request, p *Plan) error {
+	if err := h.checkNotPreparing(); err != nil {
+		return err
+	}
 	p.DataDir = h.Config.DataDir
 	switch {
 	case r.DataDir != "":
@@ -73,7 +76,7 @@ func (h Host) inheritedDir(member replica.JoinSettings, p *Plan) error {
 		return nil // this host has its data disk at the default directory
 	}
 	if onRoot && member.OwnDisk {
-		err = errors.New("here it would be on the root file system: mount this node's data disk there")
+		err = errors.New("here it would be on the root file system, because this node is not prepared yet: run trinas prepare")
 	}
 	if err != nil {
 		return fmt.Errorf("the cluster's data directory is %s: %w, or name another directory with trinas join --data-dir", dir, err)

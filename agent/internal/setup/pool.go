@@ -35,7 +35,7 @@ func (h Host) PreparePool(dir control.PoolDir, others []replica.PoolStatus) (und
 		return nil, err
 	}
 	if h.IsOnRoot(dir.Path) && !dir.OnRoot {
-		return nil, errors.New("it is on the root file system: mount the pool's disk there; if the pool is meant to share the root file system, add --on-root")
+		return nil, errors.New("it is on the root file system: mount the pool's disk there, or use trinas prepare --pool; if the pool is meant to share the root file system, add --on-root")
 	}
 	if err := h.checkOwnDisk(dir.Path, others); err != nil {
 		return nil, err

@@ -89,8 +89,8 @@ func (h Host) CheckResume(dir string) (replica.Membership, error) {
 	return m, nil
 }
 
-// Resume durably makes dir the data directory. An agent that waits for a cluster follows within a second.
-func (h Host) Resume(dir string) error {
+// Choose durably makes dir the data directory. An agent that waits for a cluster follows within a second.
+func (h Host) Choose(dir string) error {
 	choice, err := config.LoadChoice(h.ConfigFile)
 	if err != nil {
 		return err

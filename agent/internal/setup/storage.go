@@ -42,7 +42,7 @@ func inMemory(fsType string) bool { return fsType == "tmpfs" || fsType == "ramfs
 
 // storageWarnings lists what is wrong with a disk for a node. A witness stores only its votes.
 func storageWarnings(s control.Storage, witness bool) []string {
-	const next = "mount a data disk, stop the agent, and run trinas node move-data DIR"
+	const next = "run trinas prepare, stop the agent, and run trinas node move-data DIR"
 	switch {
 	case inMemory(s.FileSystem):
 		return []string{fmt.Sprintf("%s is in memory (%s), so a reboot loses this node's data: %s", s.DataDir, s.FileSystem, next)}

@@ -111,3 +111,12 @@ func lower(a, b config.Size) config.Size {
 	}
 	return min(a, b)
 }
+
+// LogReservation returns the space to reserve for the log on ZFS. A derived limit would follow the pool's free
+// space, and the log shrinks when that is low, so a fixed amount is enough for it.
+func LogReservation(c config.Log) uint64 {
+	if c.Limit == config.Auto {
+		return 2 << 30
+	}
+	return uint64(c.Limit)
+}

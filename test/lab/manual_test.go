@@ -61,6 +61,10 @@ func (r *manualReader) follow(steps []manualStep) {
 		for command := range strings.SplitSeq(s.command, " && ") {
 			r.t.Logf("%s# %s", s.node, command)
 			switch program, _, _ := strings.Cut(command, " "); {
+			case strings.HasSuffix(command, " --dir /srv/trinas/log"):
+				r.must(os.Mkdir(filepath.Join(n.DataDir(), "log"), 0o700))
+			case strings.HasPrefix(command, "trinas prepare "): // test/hosts runs it
+				r.must(os.Mkdir(n.DataDir(), 0o700))
 			case program == "trinas":
 				r.trinas(n, command, s.output)
 			case command == "systemctl stop trinas.socket trinas.service":
@@ -77,11 +81,7 @@ func (r *manualReader) follow(steps []manualStep) {
 				r.must(os.RemoveAll(filepath.Join(n.DataDir(), "log")))
 				r.startAll(n)
 				r.trinas(n, "trinas health", "WARNING   node "+n.Name+" runs without its data disk")
-			case strings.HasPrefix(command, "mkfs.ext4 -L trinas-log "):
-				r.must(os.Mkdir(filepath.Join(n.DataDir(), "log"), 0o700))
-			case program == "mkfs.ext4":
-				r.must(os.Mkdir(n.DataDir(), 0o700))
-			case program != "mount" && program != "umount":
+			case program != "umount":
 				r.t.Fatalf("%s: the test cannot imitate %q", s.heading, command)
 			}
 		}

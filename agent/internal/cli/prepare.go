@@ -55,11 +55,6 @@ disk that replaces another, the command prints the next step.`,
   trinas prepare /dev/sdb --pool hdd`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			for _, name := range []string{"pool", "dir", "size"} {
-				if flag := cmd.Flag(name); flag.Changed && flag.Value.String() == "" {
-					return fmt.Errorf("--%s is empty: give it a value, or leave it out", name)
-				}
-			}
 			if len(args) == 0 && f.yes {
 				return errors.New("--yes needs a source: trinas prepare lists what this host offers")
 			}

@@ -33,9 +33,7 @@ type Host struct {
 
 // This returns the machine that the program runs on.
 func This(proxmox pve.Dir) Host {
-	name, _ := os.Hostname() // uname(2) does not fail
-	name, _, _ = strings.Cut(name, ".")
-	return Host{Machine: filesystem.Machine{Root: "/", Run: run}, Proxmox: proxmox, Name: name}
+	return Host{Machine: filesystem.Machine{Root: "/", Run: run}, Proxmox: proxmox, Name: pve.HostName()}
 }
 
 func run(ctx context.Context, name string, args ...string) ([]byte, error) {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"trinas/agent/internal/filesystem"
+	"trinas/agent/internal/thin"
 	"trinas/agent/mounts"
 	"trinas/replica"
 	"trinas/replica/disk"
@@ -72,13 +73,55 @@ func (p place) checkDirectory(path string, logLimit uint64, h Host) []Finding {
 	if err != nil {
 		return []Finding{fileSystemCheck.error(fmt.Sprintf("%s cannot be read: %v", dir, err), diskRemedy(err))}
 	}
-	out := []Finding{p.checkHoles(dir, m.Type), p.checkSpace(dir, m, logLimit)}
+	thinPools := thin.NewWatcher(h.Root, thin.Query)
+	out := []Finding{p.checkHoles(dir, m.Type), p.checkSpace(thinPools.Over(disk.OS(dir)), m, logLimit)}
 	if slices.Contains(m.Options, "ro") {
 		out = append(out, fileSystemCheck.error(m.Dir+" is mounted read-only",
 			"see the kernel's log (dmesg) for why, then mount it for writing"))
 	}
+	return slices.Concat(out, judgeThinPools(thinPools.Verdicts()), h.checkDiscards(dir), h.checkRootReserve(dir, m))
+}
+
+func judgeThinPools(verdicts []thin.Verdict) (out []Finding) {
+	for _, v := range verdicts {
+		switch v.State {
+		case thin.OK:
+			out = append(out, fileSystemCheck.ok("%s", v.Text))
+		case thin.Full:
+			out = append(out, fileSystemCheck.error(v.Text, v.Do))
+		default:
+			out = append(out, fileSystemCheck.warning(v.Text, v.Do))
+		}
+	}
 	return out
 }
+
+func (h Host) checkDiscards(dir string) []Finding {
+	stack, _ := thin.Find(h.Root, dir) // checkSpace reports a directory that cannot be read
+	if advice := stack.DiscardAdvice(); advice != "" {
+		return []Finding{fileSystemCheck.warning(stack.Dir+" is on a thin LV without discards, so deleting data frees no space in the thin pool", advice)}
+	}
+	return nil
+}
+
+// checkRootReserve looks for blocks that ext4 reserves for root. The host's root file system needs those.
+func (h Host) checkRootReserve(dir string, m mounts.Mount) []Finding {
+	var st syscall.Statfs_t
+	if root, _ := h.mountOf("/"); m.Type != "ext4" || m.Source == root.Source || syscall.Statfs(dir, &st) != nil {
+		return nil
+	}
+	return judgeRootReserve(m, (st.Bfree-st.Bavail)*uint64(st.Bsize))
+}
+
+func judgeRootReserve(m mounts.Mount, reservedBytes uint64) []Finding {
+	if reservedBytes < 1<<30 { // not worth a warning
+		return nil
+	}
+	return []Finding{fileSystemCheck.warning(fmt.Sprintf("%s reserves %s for root, which replicas cannot use", m.Dir, gib(reservedBytes)),
+		"tune2fs -m 0 "+m.Source)}
+}
+
+func gib(bytes uint64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }
 
 // checkHoles makes a hole, as volumes do for zeros.
 func (p place) checkHoles(dir, fsType string) Finding {
@@ -113,12 +156,15 @@ func (p place) checkHoles(dir, fsType string) Finding {
 	return fileSystemCheck.ok("%s is on %s, which can punch holes", dir, orUnknown(fsType))
 }
 
-func (p place) checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
-	s, err := disk.OS(dir).Space()
+func (p place) checkSpace(dir disk.FS, m mounts.Mount, logLimit uint64) Finding {
+	s, err := dir.Space()
 	if err != nil {
 		return fileSystemCheck.error("free space cannot be read: "+err.Error(), diskRemedy(err))
 	}
-	f := p.judgeSpace(dir, s, logLimit)
+	f := p.judgeSpace(dir.Path("."), s, logLimit)
+	if s.LimitedBy != "" {
+		f.Text += ", limited by " + s.LimitedBy
+	}
 	if m.Type == "zfs" && f.Level > OK { // whose pool others fill as well
 		f.Do += fmt.Sprintf("; zfs set reservation=SIZE %s reserves space against other users of the pool", m.Source)
 	}
@@ -126,9 +172,10 @@ func (p place) checkSpace(dir string, m mounts.Mount, logLimit uint64) Finding {
 }
 
 func (p place) judgeSpace(dir string, s disk.Space, logLimit uint64) Finding {
-	gib := func(n uint64) string { return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30)) }
 	f := fileSystemCheck.ok("%s of %s are free in %s", gib(s.FreeBytes), gib(s.TotalBytes), dir)
 	switch {
+	case s.FreeBytes < spaceError && s.LimitedBy != "":
+		f.Level, f.Do = Error, fmt.Sprintf("enlarge %s, or free space in it: until then %s accept no new data", s.LimitedBy, p.replicas)
 	case s.FreeBytes < spaceError:
 		f.Level = Error
 		f.Do = fmt.Sprintf("free %d MiB there: until then %s accept no new data, and volumes have one copy less", (spaceError-s.FreeBytes+1<<20-1)>>20, p.replicas)

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"trinas/agent/internal/thin"
+	"trinas/agent/mounts"
 	"trinas/replica/disk"
 )
 
@@ -56,7 +58,7 @@ func TestFileSystem_Real(t *testing.T) {
 	}
 	expect(t, got[:1], "ok|"+dir+" is on ext4, which can punch holes")
 	s.Config.DataDir = dir + "/ro"
-	expect(t, checkFileSystem(t.Context(), s, h)[2:], "error|read-only|dmesg")
+	expect(t, checkFileSystem(t.Context(), s, h)[2:3], "error|read-only|dmesg")
 	disked := checkDisk(t.Context(), s, h)
 	if len(disked) != 1 || disked[0].Level == Error {
 		t.Errorf("disk: %+v", disked)
@@ -93,4 +95,16 @@ func TestSpace_Judge(t *testing.T) {
 	}
 	expect(t, []Finding{dataDir().judgeSpace("/d", disk.Space{TotalBytes: 4 * gib, FreeBytes: gib}, 2*gib)}, "warning|1.0 GiB|log.limit")
 	expect(t, []Finding{dataDir().judgeSpace("/d", disk.Space{TotalBytes: 100 * gib, FreeBytes: 50 * gib, TotalFiles: 1e6, FreeFiles: 100}, 2*gib)}, "error|100 of 1000000 inodes|df -i")
+}
+
+func TestFileSystem_ThinPool(t *testing.T) {
+	expect(t, judgeThinPools([]thin.Verdict{{Text: "a"}, {State: thin.Unknown, Do: "lvs"}, {State: thin.Full, Do: "lvextend"}}),
+		"ok|a", "warning||lvs", "error||lvextend")
+	expect(t, []Finding{dataDir().judgeSpace("/srv", disk.Space{LimitedBy: "the thin pool pve/data"}, 0)}, "error||enlarge the thin pool pve/data")
+}
+
+func TestFileSystem_RootReserve(t *testing.T) {
+	m := mounts.Mount{Source: "/dev/sdb1", Dir: "/srv"}
+	expect(t, judgeRootReserve(m, 50<<30), "warning|/srv reserves 50.0 GiB|tune2fs -m 0 /dev/sdb1")
+	expect(t, judgeRootReserve(m, 16<<20)) // ext4 always keeps that much
 }

@@ -39,6 +39,8 @@ type Space struct {
 	TotalFiles, FreeFiles uint64 // inodes; both are math.MaxUint64 if there is no limit
 	CopyOnWrite           bool   // an overwrite may need free space too
 	Device                uint64 // tells file systems apart
+	// LimitedBy names the storage below the file system, for messages, if that has less free space.
+	LimitedBy string
 }
 
 // FS is one directory tree. Names are slash-separated and relative to its root, which is ".". Names that are

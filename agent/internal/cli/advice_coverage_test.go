@@ -16,6 +16,7 @@ import (
 // Frequent reasons in adviceExceptions.
 const (
 	onlyShows    = "its commands only show the cause or the progress; the cure is outside trinas, or time"
+	needsLVM     = "lvextend needs a kernel with the device mapper: TestPool_Advice applies its sizes to a status"
 	needsSystemd = "systemctl needs a booted system, as in make boot; trinas check only shows the cause"
 )
 
@@ -66,6 +67,9 @@ var adviceExceptions = map[string]string{
 	"space-released":          "its commands only show what is left, and the problem ends after a day",
 	"split":                   "trinas status only shows the steps, and a partition needs network namespaces: TestSurvive_OnlyACable",
 	"sync-disabled":           "zfs set needs ZFS, which only make zfs-test has",
+	"thin-pool-full":          needsLVM,
+	"thin-pool-near-full":     needsLVM,
+	"thin-pool-unknown":       onlyShows,
 	"verify-overdue":          "it arises only after two hours: TestVerify_Overdue lets a verification end it",
 	"write-surge":             "trinas points only shows the last point before the surge, and the problem ends after a day",
 	"writes-maybe-lost":       "it needs a power cut: TestLostTail_SingleReplica takes the mute from the advice",

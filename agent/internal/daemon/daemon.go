@@ -150,7 +150,12 @@ func (p *process) newRun(dataDir string, diskFailure error) *daemon {
 
 // filesIn returns the files of a data directory, as this run uses them.
 func (d *daemon) filesIn(dir string) disk.FS {
-	return d.throttle.Over(revocable{disk.OS(dir), &d.revoked}, replica.LogDir)
+	return d.throttle.Over(d.tree(dir), replica.LogDir)
+}
+
+// tree returns the files of the data directory or of a pool.
+func (d *daemon) tree(dir string) disk.FS {
+	return revocable{d.thinPools.Over(disk.OS(dir)), &d.revoked}
 }
 
 // Run starts the agent, waits until ctx ends or a part of it fails, and stops it. It returns nil only after a

@@ -35,7 +35,7 @@ func (d *daemon) openPool(path string) (disk.FS, error) {
 	if err != nil {
 		return nil, err
 	}
-	return revocable{disk.OS(path), &d.revoked}, nil
+	return d.tree(path), nil
 }
 
 // AddPool implements control.PoolAgent.

@@ -14,6 +14,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/datadir"
+	"trinas/agent/internal/thin"
 	"trinas/agent/journal"
 	"trinas/agent/notify"
 	"trinas/replica"
@@ -35,12 +36,14 @@ type process struct {
 	eventsLoaded  bool
 	dataDisk      replica.DataDisk
 	crashes       crashLog
+	thinPools     *thin.Watcher
 }
 
 func newProcess(o Options) *process {
 	ring := journal.NewRing(o.Config.Node.Name)
 	log := slog.New(ring.Over(o.Log.Handler()))
 	p := &process{options: o, ring: ring, log: log, systemd: notify.New(log), started: time.Now(),
+		thinPools: thin.NewWatcher("/", queryThinPool),
 		inherited: sync.OnceValues(func() ([]net.Listener, error) { return notify.Listeners("nfs") })}
 	// The runtime directory belongs to the agent of the unit, or else to the one with the default control socket.
 	if _, inUnit := dataHelper(); inUnit || o.Config.Control.Socket == config.Socket {

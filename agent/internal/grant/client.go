@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"trinas/agent/internal/thin"
 )
 
 // Client is the path of the Helper's socket. Its methods wait without limit, like a hanging disk.
@@ -21,25 +23,25 @@ const attempts, attemptPause = 5, 20 * time.Millisecond
 // Directory makes a directory usable for this process. A missing one is created if create is set, and is no
 // error otherwise.
 func (c Client) Directory(path string, create bool) error {
-	_, err := c.ask(request{Do: "directory", Path: filepath.Clean(path), Create: create})
+	_, _, err := c.ask(request{Do: "directory", Path: filepath.Clean(path), Create: create})
 	return err
 }
 
 // Pool makes the directory of a pool usable for this process. It changes nothing unless that holds a pool.
 func (c Client) Pool(path string) error {
-	_, err := c.ask(request{Do: "pool", Path: filepath.Clean(path)})
+	_, _, err := c.ask(request{Do: "pool", Path: filepath.Clean(path)})
 	return err
 }
 
 // NewPool is Directory for the directory that an admin has named for a pool.
 func (c Client) NewPool(path string, create bool) error {
-	_, err := c.ask(request{Do: "new-pool", Path: filepath.Clean(path), Create: create})
+	_, _, err := c.ask(request{Do: "new-pool", Path: filepath.Clean(path), Create: create})
 	return err
 }
 
 // Listen opens one of the sockets that trinas.toml names.
 func (c Client) Listen(path string) (net.Listener, error) {
-	socket, err := c.ask(request{Do: "listen", Path: path})
+	_, socket, err := c.ask(request{Do: "listen", Path: path})
 	if err != nil {
 		return nil, err
 	}
@@ -47,17 +49,22 @@ func (c Client) Listen(path string) (net.Listener, error) {
 	return net.FileListener(socket)
 }
 
-func (c Client) ask(r request) (file *os.File, err error) {
-	var a reply
+// ThinPool has root call thin.Query.
+func (c Client) ThinPool(device string) (thin.Status, error) {
+	a, _, err := c.ask(request{Do: "thin-pool", Path: device})
+	return a.ThinPool, err
+}
+
+func (c Client) ask(r request) (a reply, file *os.File, err error) {
 	for range attempts {
 		if a, file, err = c.exchange(r); err == nil && a.Error != "" {
-			return nil, errors.New(a.Error)
+			return a, nil, errors.New(a.Error)
 		} else if err == nil {
-			return file, nil
+			return a, file, nil
 		}
 		time.Sleep(attemptPause)
 	}
-	return nil, fmt.Errorf("trinas-data.service does not answer (%w): see systemctl status trinas-data.socket trinas-data.service", err)
+	return a, nil, fmt.Errorf("trinas-data.service does not answer (%w): see systemctl status trinas-data.socket trinas-data.service", err)
 }
 
 func (c Client) exchange(r request) (a reply, file *os.File, err error) {

@@ -16,19 +16,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/thin"
 )
 
 // One connection carries one request and its reply, as JSON.
 type request struct {
-	// Do is "directory", "pool", "new-pool", or "listen" for a socket that trinas.toml puts outside the
-	// runtime directory.
+	// Do is "directory", "pool", "new-pool", "listen" for a socket that trinas.toml puts outside the
+	// runtime directory, or "thin-pool" for the status of the device whose name is in Path.
 	Do     string `json:"do"`
 	Path   string `json:"path"`
 	Create bool   `json:"create,omitempty"`
 }
 
 type reply struct {
-	Error string `json:"error,omitempty"`
+	Error    string      `json:"error,omitempty"`
+	ThinPool thin.Status `json:"thin_pool,omitzero"`
 }
 
 const (
@@ -91,9 +93,12 @@ func (h *Helper) answer(conn *net.UnixConn, takePoolTurn func() bool) {
 	var a reply
 	var rights []byte
 	var socket *os.File
-	if r.isForPool() && !takePoolTurn() {
+	switch isQuery := r.Do == "thin-pool"; {
+	case (isQuery || r.isForPool()) && !takePoolTurn():
 		err = errors.New("too many requests for pools hang: see journalctl -k, and unmount the disk that does not answer (umount --lazy)")
-	} else {
+	case isQuery:
+		a.ThinPool, err = thin.Query(r.Path)
+	default:
 		socket, err = h.carryOut(r, func(dir *os.File) error { return makeWritable(pid, dir) })
 	}
 	if err != nil {
@@ -102,7 +107,7 @@ func (h *Helper) answer(conn *net.UnixConn, takePoolTurn func() bool) {
 		defer socket.Close()
 		rights = unix.UnixRights(int(socket.Fd()))
 	}
-	message, _ := json.Marshal(a) // it has only a string
+	message, _ := json.Marshal(a) // it has only plain values
 	_ = conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 	_, _, _ = conn.WriteMsgUnix(message, rights, nil) // the agent may be gone
 }
@@ -119,7 +124,8 @@ func peerOf(conn *net.UnixConn) (pid int, err error) {
 	return int(cred.Pid), nil
 }
 
-// carryOut has the list of all requests. expose makes a directory writable for the caller.
+// carryOut has the list of all requests that change something. expose makes a directory writable for
+// the caller.
 func (h *Helper) carryOut(r request, expose func(*os.File) error) (socket *os.File, err error) {
 	p, err := h.Policy()
 	switch {

@@ -1,7 +1,8 @@
 // Package grant gives the agent its data directory and its pools. The agent runs as an unprivileged
 // user in a read-only sandbox, while such a directory can be anywhere, can be mounted at any time, and
 // belongs to root after an upgrade or on a new disk. So a helper that runs as root
-// (trinas-data.service) changes its owner, and makes it writable in the agent's sandbox.
+// (trinas-data.service) changes its owner, and makes it writable in the agent's sandbox. It also reads
+// the status of thin pools, which the kernel shows only to root.
 //
 // It must never trust a path from the agent, or follow a link that the agent may have made.
 //

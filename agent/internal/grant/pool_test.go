@@ -72,3 +72,17 @@ func TestHelper_HangingPools(t *testing.T) {
 	}
 	m.must(client.Directory("/var/lib/trinas", false))
 }
+
+// Goal: the helper asks the kernel only about the devices of thin pools.
+func TestClient_ThinPool(t *testing.T) {
+	m := newMachine(t)
+	socket, err := net.Listen("unix", m.root+"/s")
+	m.must(err)
+	defer socket.Close()
+	go func() { _ = m.helper().Serve(socket) }()
+	for _, device := range []string{"", "other", "other\x00-tpool", strings.Repeat("x", 128) + "-tpool"} {
+		if _, err := Client(m.root + "/s").ThinPool(device); err == nil || !strings.Contains(err.Error(), "not the name") {
+			t.Errorf("%q: %v", device, err)
+		}
+	}
+}

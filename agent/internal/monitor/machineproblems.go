@@ -58,7 +58,7 @@ func (m *machineProblems) find(r *load.Report) (problems []replica.Problem) {
 		if p.Name != "" {
 			kind, what = problem.PoolNearFull, "pool "+p.Name
 		}
-		problems = append(problems, kind.Problem(object, "delete images or snapshots, discard unused blocks, or enlarge the file system",
+		problems = append(problems, kind.Problem(object, "delete images or snapshots, discard unused blocks, or enlarge the file system or the storage below it",
 			"the file system of %s on %s is %.0f %% full", what, m.node, p.Capacity.Percent()))
 	}
 	return problems

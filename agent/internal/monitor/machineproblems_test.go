@@ -66,3 +66,14 @@ func TestMachineProblems_Pools(t *testing.T) {
 		}
 	})
 }
+
+// Goal: the data directory's size follows the node's measurement only where that is known and smaller.
+func TestLimitCapacity(t *testing.T) {
+	for measured, want := range map[uint64]uint64{0: 100, 105: 100, 30: 30, 5: 10} {
+		c := load.Amount{UsedBytes: 10, TotalBytes: 100}
+		limitCapacity(&c, []replica.PoolStatus{{Name: replica.DefaultPool, TotalBytes: measured}, {Name: "hdd", TotalBytes: 20}})
+		if c.TotalBytes != want {
+			t.Errorf("measured %d: the size is %d, want %d", measured, c.TotalBytes, want)
+		}
+	}
+}

@@ -124,6 +124,7 @@ func (k *Monitor) measure() {
 		k.Log.Warn("cannot measure this machine's load", "event", "load-unknown", "err", err)
 		return
 	}
+	limitCapacity(&r.Capacity, k.Node.Pools())
 	stats := k.Node.Stats()
 	k.sampler.AddWear(&r, stats.GuestBytes)
 	span := time.Since(k.measured)
@@ -152,6 +153,16 @@ func (k *Monitor) measure() {
 		m.Health = replica.Degraded
 	}
 	k.Node.SetHostReport(m)
+}
+
+// limitCapacity reduces the size of the data directory's file system to the node's own measurement, which
+// is smaller if a thin pool limits it.
+func limitCapacity(c *load.Amount, all []replica.PoolStatus) {
+	for _, p := range all {
+		if p.Name == replica.DefaultPool && p.TotalBytes > 0 {
+			c.TotalBytes = min(c.TotalBytes, max(p.TotalBytes, c.UsedBytes))
+		}
+	}
 }
 
 // namedPools converts the node's own measurements, because an access to a pool's path may hang.

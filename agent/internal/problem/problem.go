@@ -89,6 +89,12 @@ var (
 		Meaning: "The file system of a node's data directory is 85 % full."})
 	PoolNearFull = declare(Kind{Name: "pool-near-full", Severity: replica.Warning,
 		Meaning: "The file system of a node's pool is 85 % full."})
+	ThinPoolNearFull = declare(Kind{Name: "thin-pool-near-full", Severity: replica.Warning,
+		Meaning: "The data or the metadata of an LVM thin pool that a node uses is 85 % full, or has space for less than 512 MiB."})
+	ThinPoolFull = declare(Kind{Name: "thin-pool-full", Severity: replica.Critical,
+		Meaning: "An LVM thin pool that a node uses has only its safety margin left, or is damaged."})
+	ThinPoolUnknown = declare(Kind{Name: "thin-pool-unknown", Severity: replica.Warning,
+		Meaning: "A node cannot read the free space of an LVM thin pool that it uses."})
 	MetadataNearFull = declare(Kind{Name: "metadata-near-full", Severity: replica.Warning,
 		Meaning: "The volumes' metadata takes 80 % of memory.tables on a node."})
 	UnitDisabled = declare(Kind{Name: "unit-disabled", Severity: replica.Warning,

@@ -83,13 +83,14 @@ func (p *Space) Shortage() string {
 	if s.data.TotalBytes == 0 && !p.pool.IsDefault() {
 		return "" // it has no replica before it has been measured
 	}
-	if free := s.data.FreeBytes; free < m.ReserveBytes {
+	if free := s.data.FreeBytes; free < m.ReserveBytes && s.data.LimitedBy != "" {
+		lacks = append(lacks, fmt.Sprintf("%s below %s is almost full", s.data.LimitedBy, path))
+	} else if free < m.ReserveBytes {
 		lacks = append(lacks, fmt.Sprintf("its disk is full: %d MiB are free below %s, and %d MiB are kept in reserve; free %d MiB there",
 			free>>20, path, m.ReserveBytes>>20, (m.ReserveBytes-free+1<<20-1)>>20))
 	}
 	if s.logFull && (s.separateLog || !p.pool.IsDefault() || len(lacks) == 0) {
-		lacks = append(lacks, fmt.Sprintf("the disk of its log is full: %d MiB are free below %s; free %d MiB there",
-			s.log.FreeBytes>>20, m.Disk.Path(datadir.LogDir), max(m.ReserveBytes, 3*uint64(m.SegmentBytes))>>20))
+		lacks = append(lacks, m.logShortage(s.log))
 	}
 	if s.overflowBytes > 0 {
 		lacks = append(lacks, fmt.Sprintf("%d MiB of changes are in the log and wait for free space below %s", (s.overflowBytes+1<<20-1)>>20, path))
@@ -101,4 +102,12 @@ func (p *Space) Shortage() string {
 		lacks = append(lacks, fmt.Sprintf("it has almost no free inodes: remove files on the file system of %s (df -i), or in volumes", path))
 	}
 	return strings.Join(lacks, "; ")
+}
+
+func (m *Monitor) logShortage(log disk.Space) string {
+	if log.LimitedBy != "" {
+		return log.LimitedBy + " below its log is almost full"
+	}
+	return fmt.Sprintf("the disk of its log is full: %d MiB are free below %s; free %d MiB there",
+		log.FreeBytes>>20, m.Disk.Path(datadir.LogDir), max(m.ReserveBytes, 3*uint64(m.SegmentBytes))>>20)
 }

@@ -114,7 +114,7 @@ func (p pool) judge(above Stack) Verdict {
 	subject := fmt.Sprintf("the thin pool %s below %s", name, above.Dir)
 	if p.err != nil {
 		return Verdict{Unknown, fmt.Sprintf("the free space of %s is unknown: %v", subject, p.err),
-			fmt.Sprintf("watch it as root with lvs %s, and see journalctl -k for errors of its disks", name)}
+			fmt.Sprintf("watch it as root with lvs %s, and see systemctl status trinas-data.service and journalctl -k", name)}
 	}
 	data, metadata := s.resources(0)
 	if s.Damaged || s.ReadOnly && metadata.state() != Full {

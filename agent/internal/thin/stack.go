@@ -17,6 +17,7 @@ import (
 type Stack struct {
 	Dir string // the mount point
 
+	inside                        string   // a directory that this process can open
 	pools                         []string // the names of their devices
 	sendsDiscards, passesDiscards bool     // the file system, and the devices
 	blockBytes, reservedBytes     uint64   // of the file system; the reserve is root's
@@ -43,8 +44,9 @@ func Find(root, dir string) (Stack, error) {
 	if mount.Type == "btrfs" {
 		devices = btrfsDevices(root, filepath.Base(mount.Source))
 	}
-	s := Stack{Dir: mount.Dir, passesDiscards: true, sendsDiscards: slices.Contains(mount.Options, "discard") || mount.Option("discard") != "",
-		blockBytes: uint64(fs.Bsize), reservedBytes: minus(fs.Bfree, fs.Bavail) * uint64(fs.Bsize)}
+	s := Stack{Dir: mount.Dir, inside: dir, passesDiscards: true,
+		sendsDiscards: slices.Contains(mount.Options, "discard") || mount.Option("discard") != "",
+		blockBytes:    uint64(fs.Bsize), reservedBytes: minus(fs.Bfree, fs.Bavail) * uint64(fs.Bsize)}
 	for _, link := range devices {
 		device, _ := filepath.EvalSymlinks(link) // descend ignores a missing one
 		s.delayedFile = filepath.Join(root, "sys/fs/ext4", filepath.Base(device), "delayed_allocation_blocks")
@@ -95,10 +97,19 @@ func attribute(file string) string {
 	return strings.TrimSpace(string(raw))
 }
 
-// delayedBytes returns the size of the new data in ext4's page cache, which a thin pool has not seen yet.
-func (s Stack) delayedBytes() uint64 {
+// delayedBlocks returns the number of new blocks in ext4's page cache, which a thin pool has not seen yet.
+func (s Stack) delayedBlocks() uint64 {
 	blocks, _ := strconv.ParseUint(attribute(s.delayedFile), 10, 64) // elsewhere the margin has to cover it
-	return blocks * s.blockBytes
+	return blocks
+}
+
+// writeBack writes the page cache of a directory's file system to the disk. Each file's next sync still
+// reports its errors.
+func writeBack(dir string) {
+	if f, err := os.Open(dir); err == nil {
+		defer f.Close()
+		_ = unix.Syncfs(int(f.Fd()))
+	}
 }
 
 // DiscardAdvice says how to return the space of deleted data to the thin pools, or is "" if that is automatic.

@@ -24,8 +24,9 @@ const (
 // Watcher follows the thin pools below the file systems in use. It works only when it is called, with at
 // most one query in flight for each file system. A query that hangs is left behind.
 type Watcher struct {
-	root  string
-	query func(device string) (Status, error)
+	root      string
+	query     func(device string) (Status, error)
+	writeBack func(dir string)
 
 	mu      sync.Mutex
 	watched map[uint64]*watch // by disk.Space.Device
@@ -40,7 +41,7 @@ type watch struct {
 
 	foundAt, usedAt, askedAt time.Time
 	unansweredSince          time.Time // zero if the last query has succeeded
-	busy                     bool
+	busy, writesBack         bool
 	ready                    chan struct{} // closed after the first query, or after firstWait
 	setReady                 func()
 }
@@ -48,7 +49,7 @@ type watch struct {
 // NewWatcher returns a Watcher that calls query, which is Query or a way to have root call that. root is /
 // except in tests.
 func NewWatcher(root string, query func(device string) (Status, error)) *Watcher {
-	return &Watcher{root: root, query: query, watched: map[uint64]*watch{}}
+	return &Watcher{root: root, query: query, writeBack: writeBack, watched: map[uint64]*watch{}}
 }
 
 // Over returns a real directory tree with a Space that respects the thin pools below it.
@@ -126,7 +127,7 @@ func (w *Watcher) refresh(f *watch) {
 	stack, pools, freeBytes := f.stack, slices.Clone(f.pools), f.freeBytes
 	go func() {
 		defer f.setReady()
-		settledBytes, complete := freeBytes+stack.delayedBytes(), true
+		delayedBlocks, complete := stack.delayedBlocks(), true
 		for i := range pools {
 			status, err := w.query(pools[i].device)
 			if pools[i].err = err; err == nil {
@@ -140,8 +141,29 @@ func (w *Watcher) refresh(f *watch) {
 			return
 		}
 		if f.pools = pools; complete {
-			f.settledBytes, f.unansweredSince = settledBytes, time.Time{}
+			f.settledBytes, f.unansweredSince = freeBytes+delayedBlocks*stack.blockBytes, time.Time{}
+			w.settle(f, delayedBlocks)
 		}
+	}()
+}
+
+// settle starts a write-back if the delayed blocks might not fit. Scattered blocks take a whole chunk each,
+// which only their write-back shows. The caller holds w.mu, and each pool has a status.
+func (w *Watcher) settle(f *watch, delayedBlocks uint64) {
+	mightFill := func(p pool) bool {
+		usable, _ := p.status.usable(delayedBlocks * p.status.ChunkBytes)
+		return usable < nearFullBytes
+	}
+	if delayedBlocks == 0 || f.writesBack || !slices.ContainsFunc(f.pools, mightFill) {
+		return
+	}
+	f.writesBack = true
+	dir := f.stack.inside
+	go func() {
+		w.writeBack(dir)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		f.writesBack = false
 	}()
 }
 

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,10 +20,11 @@ import (
 // host has a file system of 1,000 GiB in a partition, on LUKS, on a thin LV.
 type host struct {
 	disk.FS
-	t         *testing.T
-	root      string
-	watcher   *Watcher
-	freeBytes uint64
+	t          *testing.T
+	root       string
+	watcher    *Watcher
+	freeBytes  uint64
+	writeBacks atomic.Int32
 
 	mu      sync.Mutex
 	answer  func() (Status, error)
@@ -32,6 +34,7 @@ type host struct {
 func newHost(t *testing.T) *host {
 	h := &host{t: t, root: t.TempDir(), freeBytes: 990 * gib}
 	h.FS, h.watcher = disk.OS(h.root), NewWatcher(h.root, h.query)
+	h.watcher.writeBack = func(string) { h.writeBacks.Add(1) }
 	h.write("proc/self/mounts", "/dev/part / ext4 rw,discard 0 0")
 	h.write("sys/block/luks/part/partition", "1")
 	h.write("sys/block/pool/dm/uuid", "LVM-abc-tpool")
@@ -123,6 +126,21 @@ func TestWatcher_Follows(t *testing.T) {
 		h.freeBytes = 5 * gib
 		if s := h.expect(2*queryEvery, 5*gib, OK); s.LimitedBy != "" || s.TotalBytes != 1000*gib || h.queries > 2 {
 			t.Errorf("%+v after %d queries", s, h.queries)
+		}
+	})
+}
+
+// Goal: delayed blocks are written back early only if a chunk for each of them would fill the pool.
+func TestWatcher_ScatteredWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for chunkBytes, want := range map[uint64]int32{40 * gib: 0, 47 * gib: 1} {
+			h := newHost(t)
+			h.write("sys/fs/ext4/part/delayed_allocation_blocks", fmt.Sprint(chunkBytes>>16))
+			_, err := h.watcher.Over(h).Space()
+			h.must(err)
+			if synctest.Wait(); h.writeBacks.Load() != want {
+				t.Errorf("%d GiB of chunks: %d write-backs, want %d", chunkBytes/gib, h.writeBacks.Load(), want)
+			}
 		}
 	})
 }

@@ -37,7 +37,7 @@ install_host() {
         vgcreate -qq pve /dev/nvme0n2p3
         lvcreate -qq -L 2G -n root pve
         lvcreate -qq -L 12G -n data pve
-        lvconvert -qq --yes --type thin-pool --poolmetadatasize 64M pve/data 2>/dev/null
+        lvconvert -qq --yes --type thin-pool --poolmetadatasize 64M --chunksize 1M pve/data 2>/dev/null
         ;;
     n3)
         zpool create -o ashift=12 -O compression=on rpool /dev/nvme0n2
@@ -89,8 +89,9 @@ waits_unprepared() {
     eventually says 'not prepared yet: run trinas prepare' trinas status
 }
 
+# invitation NODE: it is replaced whenever another node has joined.
 invitation() {
-    eventually test -s "/etc/pve/priv/trinas/$1.json"
+    eventually jq -e ".addresses | length == ${1#n} - 1" "/etc/pve/priv/trinas/$1.json"
     jq -c . "/etc/pve/priv/trinas/$1.json"
 }
 
@@ -149,6 +150,22 @@ lvm_refusals() {
     says '"changed": false' trinas prepare pve/data --size 10G --json
     lvcreate -qq -L 8M -n trinas-x pve
     refuses 'not from trinas prepare' trinas prepare pve --yes --pool x
+}
+
+# thin_space: the agent sees from its sandbox that a neighbour has filled the thin pool, and the advice works.
+thin_space() {
+    local free
+    free=$(lvs --noheadings --units m --nosuffix -o lv_size,data_percent pve/data | awk '{ print int($1 * (100 - $2) / 100) }')
+    lvchange -qq --zero n pve/data
+    lvcreate -qq -V 12G -n vm-100-disk-0 pve/data 2>/dev/null
+    qemu-img bench -f raw -t none -w -s 4k -S 1M -c $((free - 300)) /dev/pve/vm-100-disk-0 >/dev/null # one write for each chunk
+    eventually refuses 'thin-pool-full' trinas health --json
+    eventually says '^default +n2 +full' trinas pool list
+    guest 'write -P 3 2M 256k'
+    says '^rw,' findmnt -no options /srv/trinas
+    sh -c "$({ trinas health || true; } | grep -om 1 'lvextend -L [^ ]* pve/data')" >/dev/null 2>&1
+    eventually says '^default +n2 +available' trinas pool list
+    lvremove -qq --yes pve/vm-100-disk-0
 }
 
 # zfs_space: neither the host nor the guests can take the other's space.

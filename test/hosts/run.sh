@@ -15,7 +15,7 @@ trap 'exit 1' HUP INT TERM
 
 ip link add hosts up type bridge
 ip address add 192.0.2.254/24 dev hosts
-truncate -s 24G "$work"/{1,2}-a.raw
+truncate -s 26G "$work"/{1,2}-a.raw
 truncate -s 48G "$work"/3-a.raw
 truncate -s 8G "$work"/1-{b,c,d}.raw
 for n in 1 2 3; do
@@ -45,6 +45,7 @@ reboot_hosts 1 2 3
 on_all write_again
 on_all has_settings
 on 2 lvm_refusals
+on 2 thin_space
 on 3 zfs_space
 
 on 1 replace_disks

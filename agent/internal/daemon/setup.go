@@ -23,7 +23,7 @@ func (d *daemon) host() setup.Host {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := setup.This(d.config, d.configFile)
-	h.DefaultDir = d.defaultDir
+	h.DefaultDir, h.ThinPools = d.defaultDir, d.thinPools
 	if helper, ok := dataHelper(); ok {
 		h.Grant = helper.Directory
 	}

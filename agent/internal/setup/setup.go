@@ -15,6 +15,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/filesystem"
+	"trinas/agent/internal/thin"
 	"trinas/replica"
 )
 
@@ -27,6 +28,7 @@ type Host struct {
 	// DefaultDir is the value of data_dir that counts as not chosen.
 	DefaultDir string
 	Machine    filesystem.Machine
+	ThinPools  *thin.Watcher // may be nil
 	// Grant asks root to make a directory usable (grant.Client). It is nil outside trinas.service.
 	Grant func(dir string, create bool) error
 }

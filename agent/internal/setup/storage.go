@@ -16,7 +16,11 @@ func (h Host) storage(dir string) control.Storage {
 	if filesystem.Remote(s.FileSystem) {
 		return s
 	}
-	if space, err := disk.OS(dir).Space(); err == nil {
+	tree := disk.OS(dir)
+	if h.ThinPools != nil {
+		tree = h.ThinPools.Over(tree)
+	}
+	if space, err := tree.Space(); err == nil {
 		s.FreeBytes, s.TotalBytes = space.FreeBytes, space.TotalBytes
 	}
 	return s

@@ -100,3 +100,12 @@ func (net *network) QueueDelayOf(node uint64, number int) time.Duration {
 	}
 	return 0
 }
+
+var _ link.ProbeCounter = (*transport.Transport)(nil)
+
+func (net *network) UnpaddedProbes() uint64 {
+	if t, ok := net.Network.(link.ProbeCounter); ok {
+		return t.UnpaddedProbes()
+	}
+	return 0
+}

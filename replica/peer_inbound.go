@@ -61,6 +61,7 @@ var _ transport.LossHandler = (*Node)(nil)
 // PeerLost is PeerDown, with a cause for the journal (transport.LossHandler). cause may be nil.
 func (n *Node) PeerLost(node uint64, refused bool, cause error) {
 	n.incarnations.PeerDown(node)
+	n.links.NoteActivity()
 	log := n.log
 	if refused {
 		log = log.With("reason", "its port is closed, so its agent has probably stopped")

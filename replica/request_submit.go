@@ -35,6 +35,10 @@ import (
 // op.Room and op.Data may be reused after Do returns. A Read stores its bytes in op.Data if that
 // has enough capacity.
 func (n *Node) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
+	// Only data counts, because Proxmox polls the attributes of an idle storage too.
+	if (op.Kind == volume.Write || op.Kind.ReadsData()) && !op.Housekeeping {
+		n.links.NoteActivity()
+	}
 	ticket := n.requests.Enter(vol)
 	err := n.do(ctx, vol, op, res)
 	ticket.Leave(op, res, err)

@@ -37,6 +37,8 @@ type endpoint struct {
 
 	onFallback map[uint64]bool // whose traffic it sends over the second network; the network's lock guards it
 
+	unpaddedProbes atomic.Uint64
+
 	ctx     context.Context // ends when the node stops
 	stop    context.CancelFunc
 	running sync.WaitGroup

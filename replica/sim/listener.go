@@ -7,6 +7,7 @@ type listener struct {
 	message func(from, to uint64, m transport.Message)
 	call    func(from, to uint64, request []byte)
 	answer  func(from, to uint64, request, answer []byte)
+	probe   func(from, to uint64, padBytes int)
 }
 
 // Listen has l hear all that nodes send from now on.

@@ -186,7 +186,10 @@ func (e *endpoint) carryCall(ctx context.Context, to uint64, bytes int) bool {
 
 // Probe is one exchange on a connection of its own.
 func (e *endpoint) Probe(ctx context.Context, to uint64, _ int, addr string, padBytes int) error {
-	took, err := e.probeTime(to, addr, headerBytes+padBytes)
+	if hear := e.net.listener().probe; hear != nil {
+		hear(e.self, to, padBytes)
+	}
+	took, err := e.probeTime(to, addr, padBytes)
 	if err == os.ErrDeadlineExceeded {
 		<-ctx.Done()
 		return err
@@ -197,7 +200,7 @@ func (e *endpoint) Probe(ctx context.Context, to uint64, _ int, addr string, pad
 	return err
 }
 
-func (e *endpoint) probeTime(to uint64, addr string, bytes int) (time.Duration, error) {
+func (e *endpoint) probeTime(to uint64, addr string, padBytes int) (time.Duration, error) {
 	n := e.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -207,7 +210,7 @@ func (e *endpoint) probeTime(to uint64, addr string, bytes int) (time.Duration, 
 	took := 2 * (n.far[e.self] + n.far[to] + n.steady)
 	address, fallback := strings.CutPrefix(addr, fallbackPrefix)
 	for way := 0; way < 2 && !fallback; way++ {
-		more, ok := n.transit(lane{e.self, to, probeLane}, bytes)
+		more, ok := n.transit(lane{e.self, to, probeLane}, headerBytes+padBytes)
 		if took += more; !ok {
 			return 0, os.ErrDeadlineExceeded
 		}
@@ -215,8 +218,14 @@ func (e *endpoint) probeTime(to uint64, addr string, bytes int) (time.Duration, 
 	if o := n.ends[to]; o == nil || o.address != address || !e.connectsTo(o) || n.ends[e.self] != e {
 		return took, syscall.ECONNREFUSED
 	}
+	if padBytes == 0 {
+		n.ends[to].unpaddedProbes.Add(1)
+	}
 	return took, nil
 }
+
+// UnpaddedProbes returns how many probes without padding this node has received.
+func (e *endpoint) UnpaddedProbes() uint64 { return e.unpaddedProbes.Load() }
 
 // SetQueueDelayFor sets what this node's answers to probes tell another, on all links.
 func (e *endpoint) SetQueueDelayFor(to uint64, _ int, delay time.Duration) {

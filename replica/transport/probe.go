@@ -112,6 +112,9 @@ func (t *Transport) QueueDelayOf(node NodeID, link int) time.Duration {
 	return 0
 }
 
+// UnpaddedProbes returns how many probes without padding this node has received.
+func (t *Transport) UnpaddedProbes() uint64 { return t.unpaddedProbes.Load() }
+
 // PortTo returns the name and the byte counters of the network interface on the route to addr, "IP:port". The counters include the traffic
 // of other programs.
 func PortTo(addr string) (name string, sent, received uint64, err error) {
@@ -137,6 +140,9 @@ func (t *Transport) answerProbes(c *conn) error {
 	for {
 		padBytes, _, err := c.readProbe()
 		if err == nil {
+			if padBytes == 0 {
+				t.unpaddedProbes.Add(1)
+			}
 			err = c.writeProbe(max(padBytes, delayBytes), t.queueDelayFor(c.node, link))
 		}
 		if err != nil {

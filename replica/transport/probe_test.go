@@ -18,6 +18,9 @@ func TestProbe(t *testing.T) {
 			}
 		}
 	}
+	if got := two.UnpaddedProbes(); got != MaxLinks {
+		t.Errorf("%d probes without padding, want %d", got, MaxLinks)
+	}
 	if err := one.Probe(t.Context(), 2, 0, two.addr(), MaxProbeBytes+1); err == nil {
 		t.Error("a probe beyond the limit was answered")
 	}

@@ -193,6 +193,8 @@ type Transport struct {
 	ended     atomic.Bool   // the handler was told that this is a duplicate instance
 	joins     chan struct{} // a slot per join being answered
 
+	unpaddedProbes atomic.Uint64
+
 	keyLimitBytes int64 // tests lower it before SetPeers
 
 	mu               sync.RWMutex

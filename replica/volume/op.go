@@ -236,6 +236,9 @@ type Op struct {
 	// primary answers EOVERTAKEN instead of proposing it. It is not encoded.
 	External bool
 
+	// Housekeeping marks an access to the agent's own records, which leaves a node idle. It is not encoded.
+	Housekeeping bool
+
 	// Abandoned, when set, is asked before each attempt to send the operation to its primary. True ends it with ErrAbandoned.
 	Abandoned func() bool
 }

@@ -139,7 +139,7 @@ func (v Volume) Write(ctx context.Context, file string, value any) error {
 		raw = append(raw, bytes.Repeat([]byte{' '}, -len(raw)&(disk.BlockBytes-1))...)
 	}
 	if err == nil {
-		_, err = v.Do(ctx, volume.Op{Kind: volume.Write, File: attr.File, Gen: attr.Gen, Data: raw})
+		_, err = v.Do(ctx, volume.Op{Kind: volume.Write, File: attr.File, Gen: attr.Gen, Data: raw, Housekeeping: true})
 	}
 	return err
 }
@@ -168,7 +168,7 @@ func (v Volume) ReadFile(ctx context.Context, file volume.Attr, into any) error 
 	if file.Type != volume.Regular || file.UID != 0 || file.Mode&0o022 != 0 {
 		return ErrNoRecord
 	}
-	res, err := v.Do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Count: volume.MaxIOBytes})
+	res, err := v.Do(ctx, volume.Op{Kind: volume.Read, File: file.File, Gen: file.Gen, Count: volume.MaxIOBytes, Housekeeping: true})
 	damaged := ErrNoRecord
 	if errors.Is(err, syscall.EIO) { // the bad block may follow the content; zeros within it are no JSON
 		res.Data, damaged = make([]byte, min(file.SizeBytes, volume.MaxIOBytes)), ErrBadRecord

@@ -46,6 +46,8 @@ func (n *routedNetwork) SetQueueDelayFor(node uint64, _ int, delay time.Duration
 	n.told[node] = delay
 }
 
+func (n *routedNetwork) UnpaddedProbes() uint64 { return uint64(n.clock()) } // the peers are active
+
 func (*routedNetwork) Use(uint64, string)                     {}
 func (*routedNetwork) QueueDelayOf(uint64, int) time.Duration { return 0 }
 

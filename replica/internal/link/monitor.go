@@ -10,12 +10,14 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // Network is what a Monitor needs of the transport.
 type Network interface {
 	LoadReporter
+	ProbeCounter
 	// Probe sends padBytes to a node over one of its links, and returns when as many have come back.
 	Probe(ctx context.Context, node uint64, link int, addr string, padBytes int) error
 	// Use moves all traffic for a node to an address, unless it is there.
@@ -26,7 +28,7 @@ type Network interface {
 type Config struct {
 	Net      Network
 	Clock    func() time.Duration
-	Interval time.Duration // between two rounds of probes on a link; every second round has a large probe
+	Interval time.Duration // between two rounds of probes on a link; every second round has a large probe, unless idle
 	Timeout  time.Duration // of a round, without the delay that load excuses
 
 	// Changed is told when a node's traffic has moved to another link, or the state of the link in use is another. It must not block.
@@ -48,7 +50,7 @@ type Status struct {
 
 	// By Config.Clock; 0: never.
 	Heard    time.Duration `json:"-"` // when the last probe was answered
-	Verified time.Duration `json:"-"` // when the last probe of full size began that was answered
+	Verified time.Duration `json:"-"` // when the last probe of full size began that was answered; on an idle link, of any size
 }
 
 // unusedEvery is how often a spare link is probed that has never worked. A witness at another site cannot reach most of them.
@@ -60,10 +62,13 @@ type Monitor struct {
 	CPU     CPUWatch
 	running sync.WaitGroup
 
-	mu     sync.RWMutex
-	peers  map[uint64]*peer
-	ports  map[string]port // by the interface's name
-	closed bool
+	activityNoted atomic.Bool // since the last round
+
+	mu       sync.RWMutex
+	peers    map[uint64]*peer
+	ports    map[string]port // by the interface's name
+	activity activity
+	closed   bool
 }
 
 type peer struct {
@@ -161,7 +166,7 @@ func (m *Monitor) watch(ctx context.Context, node uint64, p *peer, link int) {
 	var last round
 	for ctx.Err() == nil {
 		if m.isDue(p, link, last) {
-			last = m.probe(ctx, node, p, link, !last.complete)
+			last = m.probe(ctx, node, p, link, !last.hadLarge || last.err != nil)
 			if ctx.Err() == nil {
 				m.note(node, p, link, last)
 			}
@@ -187,19 +192,21 @@ func (m *Monitor) probe(ctx context.Context, node uint64, p *peer, link int, lar
 		defer cancel()
 		return m.Net.Probe(ctx, node, link, p.Addresses[link], padBytes)
 	}
+	padBytes, idle := m.pace(p, link)
+	smallOnly := idle || p.SmallOnly
 	r := round{began: m.Clock()}
-	r.err = send(0, m.Timeout+m.cpuExcuse(node, link))
+	r.err = send(padBytes, m.Timeout+m.cpuExcuse(node, link))
 	r.ended = m.Clock()
 	if r.small = r.ended - r.began; r.err != nil {
 		return r
 	}
-	if r.excused = m.excusedDelay(node, p, link, r.small); large && !p.SmallOnly {
+	if r.excused = m.excusedDelay(node, p, link, r.small); large && !smallOnly {
 		began := m.Clock()
 		r.err = send(largeBytes, m.Timeout-r.small+r.excused)
 		r.ended = m.Clock()
 		r.large, r.hadLarge = r.ended-began, true
 	}
-	r.complete = r.err == nil && (large || p.SmallOnly)
+	r.complete = r.err == nil && (large || smallOnly)
 	return r
 }
 
@@ -207,8 +214,12 @@ func (m *Monitor) probe(ctx context.Context, node uint64, p *peer, link int, lar
 func (m *Monitor) note(node uint64, p *peer, link int, r round) {
 	m.mu.Lock()
 	before := p.status(p.current)
-	p.links[link].note(r)
-	if link == p.current && p.links[link].state == Down {
+	h := p.links[link]
+	was := h.state
+	if h.note(r); h.state != was || !p.SmallOnly && h.isSuspect() {
+		m.NoteActivity()
+	}
+	if link == p.current && h.state == Down {
 		p.silence()
 		p.responds, p.silence = context.WithCancel(context.Background())
 	}

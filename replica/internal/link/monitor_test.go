@@ -16,7 +16,7 @@ type behaviour func(ctx context.Context, padBytes int) error
 func takes(small, large time.Duration) behaviour {
 	return func(ctx context.Context, padBytes int) error {
 		d := small
-		if padBytes > 0 {
+		if padBytes == largeBytes {
 			d = large
 		}
 		select {
@@ -68,6 +68,8 @@ func (n *twoLinks) Probe(ctx context.Context, _ uint64, link int, _ string, padB
 	n.mu.Unlock()
 	return answer(ctx, padBytes)
 }
+
+func (*twoLinks) UnpaddedProbes() uint64 { return 0 }
 
 func (n *twoLinks) Use(_ uint64, addr string) {
 	n.mu.Lock()

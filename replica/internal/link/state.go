@@ -49,7 +49,7 @@ const (
 // round is the outcome of one small probe and, maybe, a large one after it.
 type round struct {
 	began, ended time.Duration
-	complete     bool          // it had all probes that this link gets
+	complete     bool          // it had all probes that this link needs at present
 	hadLarge     bool          // the small one was answered, and a large one followed
 	small, large time.Duration // how long they took
 	excused      time.Duration // how much of that the queues of busy ports or CPUs explain (load.go)
@@ -65,6 +65,7 @@ type history struct {
 	answered     time.Duration // start of the last round that succeeded
 	heard        time.Duration // its end
 	verified     time.Duration // start of the last complete round that succeeded; 0: none did
+	largeAt      time.Duration // start of the last one that had a large probe
 	small, large []time.Duration
 	rounds       []time.Duration // the slower probe of each
 	roundTrips   []time.Duration // of small probes; only these include the excused delay
@@ -84,6 +85,7 @@ func (h *history) note(r round) {
 		h.verified = r.began
 	}
 	if r = h.withoutQueues(r); r.hadLarge {
+		h.largeAt = r.began
 		h.small, h.large = keepLast(slowSamples, h.small, r.small), keepLast(slowSamples, h.large, r.large)
 	}
 	h.rounds = keepLast(stallSamples, h.rounds, max(r.small, r.large))
@@ -98,14 +100,16 @@ func (h *history) note(r round) {
 	}
 }
 
-func (h *history) isSlow() bool {
+func (h *history) isSlow() bool { return h.stalls() >= stallSamples/2 || h.hasSlowLarge(slowSamples) }
+
+func (h *history) stalls() int {
 	stalls, fastest := 0, slices.Min(h.rounds)
 	for _, took := range h.rounds {
 		if took-fastest > stallBy {
 			stalls++
 		}
 	}
-	return stalls >= stallSamples/2 || len(h.large) == slowSamples && slices.Min(h.large)-slices.Min(h.small) > slowBy
+	return stalls
 }
 
 func (h *history) noteFailure(r round) {

@@ -92,7 +92,7 @@ func (l *Links) Impaired() []uint64 {
 }
 
 // Verified returns when a link to a node was last seen to carry data. The start of this node
-// counts as such a time.
+// counts as such a time, and so does a small probe of a good link while the cluster is idle.
 func (l *Links) Verified(node uint64) time.Duration {
 	probed := l.Monitor.Links(node)
 	if len(probed) == 0 {

@@ -39,6 +39,7 @@ type Space struct {
 	TotalFiles, FreeFiles uint64 // inodes; both are math.MaxUint64 if there is no limit
 	CopyOnWrite           bool   // an overwrite may need free space too
 	Device                uint64 // tells file systems apart
+	RecordBytes           uint64 // ZFS reads a record of this size to write a part of it; 0 on other file systems
 	// LimitedBy names the storage below the file system, for messages, if that has less free space.
 	LimitedBy string
 }
@@ -93,7 +94,7 @@ type File interface {
 	// such a punch into a truncation to the size that it saw (zpl_fallocate_common, zfs_freesp).
 	PunchHole(off, length int64) error
 	// Preallocate writes zeros over [0, sizeBytes), so that later writes there change no metadata of the file
-	// system. Writes into an extent that is only reserved would change it.
+	// system. Writes into an extent that is only reserved would change it. On ZFS, an empty file becomes a hole.
 	Preallocate(sizeBytes int64) error
 	// StartWriteback hints that [off, off+length) should be written to the disk soon. It does not wait, and
 	// makes nothing durable. A length of 0 means up to the end.
@@ -119,4 +120,10 @@ type Cloner interface {
 	// CloneRange is like a WriteAt of the bytes that source has at the same offset. off and length are
 	// multiples of BlockBytes. The error is errors.ErrUnsupported if the file system cannot do it.
 	CloneRange(source File, off, length int64) error
+}
+
+// Prefetcher is a File that can start a read without waiting for it.
+type Prefetcher interface {
+	// Prefetch hints that [off, off+length) is about to be needed in the cache. length is positive.
+	Prefetch(off, length int64)
 }

@@ -74,6 +74,11 @@ func (f *memFile) ReadStored(p []byte, off int64) (int, error) {
 	return f.ReadAt(p, off)
 }
 
+// Prefetch only calls the hook.
+func (f *memFile) Prefetch(off, length int64) {
+	_ = f.do("prefetch", off, length, func() error { return nil })
+}
+
 func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	err := f.do("write", off, int64(len(p)), func() error { return f.write(p, off) })
 	if err != nil {

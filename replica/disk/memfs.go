@@ -321,6 +321,9 @@ func (d *memFS) Space() (Space, error) {
 		}
 		space = Space{TotalBytes: uint64(total), FreeBytes: uint64(max(0, total-d.m.used-d.m.held)), TotalFiles: math.MaxUint64, FreeFiles: math.MaxUint64,
 			CopyOnWrite: d.m.copyOnWrite, Device: d.m.device}
+		if d.m.zfsReplay {
+			space.RecordBytes = zfsRecordBytes
+		}
 		if d.m.inodes > 0 {
 			space.TotalFiles, space.FreeFiles = uint64(d.m.inodes), uint64(max(0, d.m.inodes-d.m.named))
 		}

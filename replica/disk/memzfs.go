@@ -4,7 +4,7 @@ import "math"
 
 // SetZFSReplay lets crashes lose synced data and extend files, as the replay of ZFS's intent log does. Like
 // the real disk on ZFS, the files then follow the rule that prevents the loss (zfsfile.go). It applies to
-// the files that are opened from now on.
+// the files that are opened from now on. Space reports ZFS's default record size.
 func (m *Mem) SetZFSReplay(on bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -150,6 +150,9 @@ func (d osFS) Space() (Space, error) {
 	block := uint64(st.Bsize)
 	s := Space{TotalBytes: st.Blocks * block, FreeBytes: st.Bavail * block, TotalFiles: st.Files, FreeFiles: st.Ffree,
 		CopyOnWrite: kind(st.Type).copiesOnWrite(), Device: uint64(uint32(st.Fsid.Val[0]))<<32 | uint64(uint32(st.Fsid.Val[1]))}
+	if kind(st.Type) == zfs {
+		s.RecordBytes = block // the dataset's recordsize (zfs_statvfs)
+	}
 	if st.Files == 0 { // btrfs allocates inodes on demand
 		s.TotalFiles, s.FreeFiles = math.MaxUint64, math.MaxUint64
 	}

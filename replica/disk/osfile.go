@@ -89,6 +89,11 @@ func (f *osFile) PunchHole(off, length int64) error {
 	})
 }
 
+// Prefetch implements Prefetcher. OpenZFS from 2.2 on reads the records into its ARC (zpl_fadvise).
+func (f *osFile) Prefetch(off, length int64) {
+	_ = f.call("prefetch", func(fd int) error { return unix.Fadvise(fd, off, length, unix.FADV_WILLNEED) })
+}
+
 // CloneRange implements Cloner, with ioctl_ficlonerange(2).
 func (f *osFile) CloneRange(source File, off, length int64) error {
 	other, isOS := source.(*osFile)
@@ -105,6 +110,10 @@ func (f *osFile) CloneRange(source File, off, length int64) error {
 // Preallocate bypasses the page cache if it can. Cached zeros would cost a copy now, and each later WriteSync
 // would have to drop them.
 func (f *osFile) Preallocate(sizeBytes int64) error {
+	// ZFS never writes in place, so a hole is as good as zeros.
+	if info, err := f.Stat(); err == nil && info.SizeBytes == 0 && f.kind() == zfs {
+		return errors.Join(f.Truncate(sizeBytes), f.Sync())
+	}
 	zeros := AlignedBytes(int(min(zeroChunkBytes, max(sizeBytes, 0))))
 	if !f.kind().writesDirectly() {
 		return errors.Join(writeZeros(f.f, zeros, sizeBytes), f.Sync())

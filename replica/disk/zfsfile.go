@@ -57,6 +57,12 @@ func unwrap(file File) File {
 	return file
 }
 
+func (f *zfsFile) Prefetch(off, length int64) {
+	if p, can := f.File.(Prefetcher); can {
+		p.Prefetch(off, length)
+	}
+}
+
 func (f *zfsFile) PunchHole(off, length int64) error {
 	freed := span{off, off + length}
 	if info, err := f.Stat(); err != nil || off == info.SizeBytes {

@@ -175,9 +175,42 @@ func (g *Group) ProbeApply(now time.Duration) {
 	}
 }
 
+// upcomingEntries holds the entries that a goroutine is about to apply, in order. Only it accesses them.
+type upcomingEntries struct {
+	entries []*raftpb.Entry
+	next    int // the first one that prefetch has not reached
+}
+
+func (u *upcomingEntries) add(entries []*raftpb.Entry) { u.entries = append(u.entries, entries...) }
+
+func (u *upcomingEntries) reset() {
+	clear(u.entries)
+	u.entries, u.next = u.entries[:0], 0
+}
+
+// prefetch starts the reads of the entries that follow index. It takes only a few more at each call,
+// because the volume reads ahead only in objects that an earlier entry has opened.
+func (u *upcomingEntries) prefetch(v *volume.Volume, index uint64) {
+	const step = 4
+	for taken := 0; taken < step && u.next < len(u.entries); u.next++ {
+		e := u.entries[u.next]
+		if e.GetIndex() > index+volume.PrefetchEntries {
+			return
+		}
+		if e.GetIndex() > index {
+			v.Prefetch(entryOf(e))
+			taken++
+		}
+	}
+}
+
 // applyAll applies committed entries in order and completes the requests that wait for them. It
 // returns false if this replica has failed.
 func (g *Group) applyAll(jobs []applyJob) bool {
+	for _, j := range jobs {
+		g.upcoming.add(j.msg.GetEntries())
+	}
+	defer g.upcoming.reset()
 	for _, j := range jobs {
 		if err := g.applyJob(j); err != nil {
 			g.Fail(err)
@@ -218,6 +251,7 @@ func (g *Group) applyEntry(e *raftpb.Entry) error {
 		return nil
 	}
 	if g.Volume != nil {
+		g.upcoming.prefetch(g.Volume, index)
 		if err := g.awaitOverflow(); err != nil {
 			return err
 		}

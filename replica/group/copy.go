@@ -131,7 +131,9 @@ func (c *Copy) followLog(ctx context.Context) (followed bool, err error) {
 		if err != nil {
 			return false, nil // they are compacted or damaged
 		}
+		upcoming := upcomingEntries{entries: entries}
 		for _, e := range entries {
+			upcoming.prefetch(c.to, e.GetIndex())
 			if e.GetType() != raftpb.EntryNormal {
 				return false, nil // the table has the new configuration
 			}

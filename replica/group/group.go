@@ -153,6 +153,7 @@ type Group struct {
 	placement      placement
 
 	applyPlace        applyPlace // accessed only by the node's tick
+	upcoming          upcomingEntries
 	activations       activations
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads

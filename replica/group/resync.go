@@ -232,7 +232,9 @@ func decodeEntries(b []byte, index uint64) (a entriesAnswer, err error) {
 }
 
 func (r *resyncer) applyFetched(entries []*raftpb.Entry) error {
+	upcoming := upcomingEntries{entries: entries}
 	for _, e := range entries {
+		upcoming.prefetch(r.Volume, e.GetIndex())
 		if e.GetType() != raftpb.EntryNormal {
 			if err := r.applyConfWithoutRaft(e); err != nil {
 				return err

@@ -206,7 +206,11 @@ func (g *Group) applyOwnLog(commit uint64) error {
 		if err != nil {
 			return nil // the entries are compacted or damaged, and the resync brings their data
 		}
+		upcoming := upcomingEntries{entries: es}
 		for _, e := range es {
+			if g.Volume != nil {
+				upcoming.prefetch(g.Volume, e.GetIndex())
+			}
 			apply := g.applyEntry
 			if e.GetType() != raftpb.EntryNormal {
 				apply = g.applyConfWithoutRaft

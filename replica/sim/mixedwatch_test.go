@@ -29,6 +29,7 @@ const (
 	resyncFollows           situation = "a resyncing replica applied a merge from the source's log"
 	resyncResumed           situation = "a resync continued from its checkpoint after a restart"
 	holeBesideIndirectWrite situation = "a discard was applied while an indirect write was in flight"
+	recordPrefetched        situation = "a record of ZFS was read ahead of a write"
 	oneCopy                 situation = "a witness counted in place of a replica"
 	secondaryRead           situation = "a secondary read from its own disk"
 	rescueBeyondCommit      situation = "a rescue replayed beyond the saved commit index"
@@ -91,7 +92,7 @@ func situations() []situation {
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
 		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated,
-		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired,
+		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired, recordPrefetched,
 	}
 }
 
@@ -186,6 +187,7 @@ func (w *watch) options() func(*replica.Options) {
 
 func (w *watch) applied(id, index uint64, kind volume.Kind) {
 	writingIndirectly := slices.ContainsFunc(w.c.nodes[id-1].troubles(), func(t *trouble) bool { return t.indirectWrites.inFlight() })
+	prefetched := slices.ContainsFunc(w.c.nodes[id-1].troubles(), (*trouble).hasPrefetched)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := &w.nodes[id-1]
@@ -193,6 +195,7 @@ func (w *watch) applied(id, index uint64, kind volume.Kind) {
 	w.note(partialWithBacklog, index < n.backlog && w.partial)
 	w.note(rollbackInBacklog, index <= n.backlog && kind == volume.Rollback)
 	w.note(holeBesideIndirectWrite, writingIndirectly && kind == volume.Deallocate)
+	w.note(recordPrefetched, prefetched)
 	w.note(localMerge, kind == volume.LocalMerge)
 	w.note(topFrozen, kind == volume.FreezeTop)
 	if kind == volume.Merge || kind == volume.LocalMerge {

@@ -32,6 +32,8 @@ type trouble struct {
 	apply       time.Duration // after each entry that a replica has applied
 	partialRead time.Duration // of a read of an object that begins within a block
 
+	prefetched bool // a volume has had ZFS cache a record
+
 	indirectWrites delayedIndirectWrites
 	times          diskTimes
 
@@ -120,6 +122,7 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 	if t.hanging && (op == "write" || op == "writesync" || op == "sync") {
 		standing = t.hangs
 	}
+	t.prefetched = t.prefetched || op == "prefetch"
 	var end time.Time
 	if t.times != (diskTimes{}) {
 		end = t.times.submit(op, name, off, n)
@@ -154,6 +157,12 @@ func (t *trouble) hook(op, name string, off, n int64) error {
 		time.Sleep(open)
 	}
 	return err
+}
+
+func (t *trouble) hasPrefetched() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.prefetched
 }
 
 // delayApply is called after each entry that the node's replicas apply.

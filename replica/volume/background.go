@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 
-	"trinas/replica/disk"
 	"trinas/replica/volume/internal/object"
 )
 
@@ -13,7 +12,7 @@ import (
 //   - It frees the blocks of removed objects and of pending punches (object/freeing.go, object/punch.go).
 //   - It removes the objects that a crash has left behind (mergesources.go).
 //   - It saves dirty checksums (object/sumpages.go).
-//   - It reads the blocks that a logged entry is going to change in part.
+//   - It reads the blocks and records that an entry is going to change in part (prefetch.go).
 //
 // While it is not running, Apply does all of that itself. An error makes the volume broken, and
 // ends RunBackground. It must have returned before Close is called.
@@ -38,53 +37,6 @@ func (v *Volume) RunBackground(ctx context.Context) error {
 	v.objects.SetBackground(false)
 	cancel(nil)
 	return v.broken()
-}
-
-const (
-	prefetchers   = 4
-	maxPrefetches = 256 // that wait; further ones are dropped
-)
-
-// blockAt names a block of an object.
-type blockAt struct {
-	id  ObjectID
-	off uint64
-}
-
-// prefetchEdges has the blocks that a write covers in part read into memory, with their checksums.
-// Apply needs both to compute the new checksum. It never blocks.
-func (v *Volume) prefetchEdges(op *Op) {
-	if !v.objects.HasBackground() {
-		return
-	}
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	in, e := v.table.find(op.File, op.Gen)
-	if e != OK || op.Offset > MaxFileBytes {
-		return
-	}
-	for i, at := range [...]uint64{op.Offset, op.end()} {
-		block := at / disk.BlockBytes
-		if at%disk.BlockBytes == 0 || i == 1 && op.Offset > block*disk.BlockBytes ||
-			!in.blocks().Allocated(block) || v.objects.WasRecentlyUsed(in.object(), at) {
-			continue
-		}
-		select {
-		case v.prefetches <- blockAt{in.object(), at}:
-		default:
-		}
-	}
-}
-
-func (v *Volume) prefetchLoop(ctx context.Context) error {
-	for {
-		select {
-		case b := <-v.prefetches:
-			v.objects.Prefetch(b.id, b.off)
-		case <-ctx.Done():
-			return nil
-		}
-	}
 }
 
 // Overflow returns how many bytes of changes wait in memory, because the disk had no space for them.

@@ -49,7 +49,7 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	fsys, opt := v.fs, v.opt
 	v.saved.index, v.openedAt = v.applied, v.applied
 	v.mapMemoryBytes.Store(v.freeze(nil).mapMemoryBytes())
-	v.prefetches = make(chan blockAt, maxPrefetches)
+	v.prefetcher.init(fsys)
 	v.indirectWrites.passed, v.indirectWrites.freed = v.applied, map[ObjectID]uint64{}
 	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
 	v.overflow = overflow.New(fsys, opt.OverflowBytes)

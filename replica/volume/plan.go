@@ -102,8 +102,8 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 	for _, e := range entries {
 		s.makePlace(e.Index)
 		r := footprintOf(e, &s.op)
-		if (r.off|r.end)%disk.BlockBytes != 0 && s.op.Kind == Write {
-			v.prefetchEdges(&s.op)
+		if r.off < r.end && s.op.Kind == Write {
+			v.prefetchPlanned(&s.op, e.Index, s.passed)
 		}
 		if r.large && s.isInUndisturbedStream(r) && (!v.slowFlush.Load() || s.isInLongRun(r)) && wanted() {
 			if d := v.planWrite(e, r); d != nil {

@@ -110,3 +110,9 @@ func (v *Volume) ImageOf(id ObjectID) FileID {
 	}
 	return 0
 }
+
+// blockAt names a block of an object.
+type blockAt struct {
+	id  ObjectID
+	off uint64
+}

@@ -140,7 +140,7 @@ type Volume struct {
 	noteOnDisk []byte          // the content of noteFile, or nil; guarded by gate
 	hashing    sync.WaitGroup  // digests of the table, and loads for verifySums
 	gc         gcProgress
-	prefetches chan blockAt
+	prefetcher prefetcher
 
 	metadataBytes   atomic.Int64  // of the last frozen table
 	mapMemoryBytes  atomic.Int64  // of the last checkpoint's block maps

@@ -124,6 +124,15 @@ func (f guardedFile) DropCached() error        { return f.guard.run(f.file.DropC
 func (f guardedFile) Sync() error              { return f.guard.run(f.file.Sync) }
 func (f guardedFile) Stat() (disk.Info, error) { return call(f.guard, f.file.Stat, nil) }
 
+func (f guardedFile) Prefetch(off, length int64) {
+	if p, can := f.file.(disk.Prefetcher); can {
+		_ = f.guard.run(func() error { // it is only a hint
+			p.Prefetch(off, length)
+			return nil
+		})
+	}
+}
+
 func (f guardedFile) CloneRange(source disk.File, off, length int64) error {
 	cloner, can := f.file.(disk.Cloner)
 	from, ours := source.(guardedFile)

@@ -79,3 +79,18 @@ func (s *Store) Prefetch(id ID, off uint64) {
 	_ = o.File.Block(b, int64(off))
 	_, _ = o.File.Sum(int64(off))
 }
+
+// PrefetchRecord is like Prefetch, but only has ZFS start to read the record at off.
+func (s *Store) PrefetchRecord(id ID, off uint64) {
+	o := s.acquireOpen(id)
+	if o == nil {
+		return
+	}
+	defer s.Release(o)
+	if o.File.HasOverflow() || s.sums.isUnreadable(id, off-off%disk.BlockBytes) {
+		return
+	}
+	if file, can := o.File.OnDisk().(disk.Prefetcher); can {
+		file.Prefetch(int64(off), 1)
+	}
+}

@@ -369,6 +369,7 @@ func (m model) differs(l *Log) error {
 func newCrashRun(t *testing.T, seed uint64) *crashRun {
 	mem := disk.NewMem(seed)
 	mem.SetZFSReplay(seed%4 == 3)
+	mem.SetCopyOnWrite(seed%4 == 3)
 	return &crashRun{
 		t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), mem: mem, now: model{}, term: 1,
 	}

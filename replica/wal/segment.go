@@ -187,6 +187,14 @@ func (l *Log) recycle() error {
 	if l.isLost(old) {
 		return l.removeFreed()
 	}
+	// ZFS would read each old record before a frame changes a part of it, while guests wait. A new segment
+	// is a hole there.
+	if s, err := l.fs.Space(); err == nil && s.CopyOnWrite && s.RecordBytes > 0 {
+		if err := l.removeFreed(); err != nil {
+			return err
+		}
+		return l.create()
+	}
 	if err := l.fs.Rename(segmentName(old.num), segmentName(num)); err != nil {
 		return fmt.Errorf("recycle log segment %d as %d: %w", old.num, num, err)
 	}

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -94,4 +95,25 @@ func TestOpen_FullAfterCrash(t *testing.T) {
 	if last, _ := open(t, mem.FS(), Options{SegmentBytes: small}).Group(1).LastIndex(); last != 3 {
 		t.Errorf("the log ends at entry %d, want 3", last)
 	}
+}
+
+// Goal: on ZFS, no frame is written over an old one, which ZFS would have to read first.
+func TestLog_NewSegmentsOnZFS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := disk.NewMem(1)
+		mem.SetCopyOnWrite(true)
+		mem.SetZFSReplay(true)
+		l := open(t, mem.FS(), Options{SegmentBytes: small})
+		g := l.Group(1)
+		for i := uint64(1); i < 40; i++ {
+			must(t, do(l, Append{Group: g, Entries: entries(i, i, 1, 20000)}))
+			g.Compact(i)
+			synctest.Wait()
+			spare := make([]byte, small)
+			_, err := l.segments[len(l.segments)-1].file.ReadAt(spare, 0)
+			if must(t, err); slices.Max(spare) != 0 || len(l.segments) > 4 {
+				t.Fatalf("the spare has old frames, or %d segments are too many", len(l.segments))
+			}
+		}
+	})
 }

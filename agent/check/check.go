@@ -96,6 +96,7 @@ func probes(witness bool) (all []probe) {
 		{fileSystemCheck, checkFileSystem, nil},
 		{diskCheck, checkDisk, checkWitnessDisk},
 		{memoryCheck, checkMemory, nil},
+		{memoryCheck, checkReclaim, nil},
 		{limitsCheck, checkLimits, nil},
 		{machineCheck, checkMachine, checkWitnessMachine},
 		{clockCheck, checkClock, checkClock},

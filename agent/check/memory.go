@@ -3,6 +3,8 @@ package check
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -37,4 +39,22 @@ func judgeMemory(limit, total config.Size) Finding {
 		return memoryCheck.warning(text, "guests and page cache need the rest: set memory.limit to a quarter at most")
 	}
 	return memoryCheck.ok("%s", text)
+}
+
+// checkReclaim warns if trinas-memory.service is for this host, and has not taken effect.
+func checkReclaim(_ context.Context, _ Subject, h Host) []Finding {
+	exists := func(path string) bool {
+		_, err := os.Lstat(filepath.Join(h.Root, path))
+		return err == nil
+	}
+	isMasked := exists("etc/systemd/system/trinas-memory.service") // or replaced
+	if isMasked || !exists("usr/bin/pvesh") || exists("run/systemd/container") {
+		return nil
+	}
+	raw, _ := h.read("sys/kernel/mm/lru_gen/enabled") // a kernel may lack it; the lowest bit is the main switch
+	if bits, err := strconv.ParseUint(strings.TrimSpace(string(raw)), 0, 32); err != nil || bits&1 == 0 {
+		return nil
+	}
+	return []Finding{memoryCheck.warning("the kernel's multi-generational LRU is on: page cache can push guests into swap, or get a container's processes killed",
+		"reboot this node, or run systemctl start trinas-memory while no guest runs on it")}
 }

@@ -80,12 +80,13 @@ DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
 POWER_PACKAGES = $(ZFS_PACKAGES) mount e2fsprogs xfsprogs btrfs-progs lvm2
 HOSTS_PACKAGES = $(ZFS_PACKAGES) mmdebstrap e2fsprogs util-linux
+SWAP_PACKAGES  = busybox-static e2fsprogs kmod xz-utils qemu-system-x86
 POINTS_PACKAGES = guestfish libguestfs-xfs ntfs-3g iproute2 kmod xz-utils
 APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -248,6 +249,11 @@ hosts-test: deb build/hosts-root.raw ## trinas prepare on booted hosts with a bl
 	packaging/deps.sh $(HOSTS_PACKAGES)
 	test/hosts/run.sh build/zfs build/hosts-root.raw build/deb/trinas_$(VERSION)_$(ARCH).deb
 
+swap-test: build/trinas ## page cache must not push guests into swap, on an emulated host
+	packaging/deps.sh $(SWAP_PACKAGES)
+	test -d build/kernel || test/kernel.sh build/kernel
+	test/swap/run.sh build/kernel build/trinas
+
 proxmox-test: ## acceptance test on a node of a throw-away Proxmox VE cluster (test/proxmox/README.md)
 	test/proxmox/run.sh $(PARTS)
 
@@ -396,7 +402,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 ##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(HOSTS_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(HOSTS_PACKAGES) $(SWAP_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
 # .ci/run downloads first. Its stages could not run apt side by side, and a download times out in a
 # stage that gets only idle CPU time.

@@ -47,7 +47,8 @@ install_host() {
     esac
     mkdir -p /etc/pve/priv /etc/pve/nodes/n{1,2,3}/qemu-server
     chmod 700 /etc/pve/priv
-    touch /usr/bin/pmxcfs # the units recognize Proxmox by it
+    touch /usr/bin/{pmxcfs,pvesh} # the units recognize Proxmox by these
+    echo 'w /sys/kernel/mm/lru_gen/enabled - - - - y' >/etc/tmpfiles.d/lru.conf # as in newer kernels
     dpkg -i /trinas.deb >/dev/null 2>&1
     systemctl -q is-active trinas
 }
@@ -131,7 +132,8 @@ write_again() {
 # has_settings: trinas check finds nothing about the file systems, their mounts and their datasets.
 has_settings() {
     { trinas check --json || true; } | jq -r '.checks[] | select(.level != "ok") | "\(.check): \(.text)"' | tee /tmp/out
-    refuses '^$' grep -E '^(zfs|file ?system|unit|data):|discard|reserved|dataset' /tmp/out
+    refuses '^$' grep -E '^(zfs|file ?system|unit|data|memory):|discard|reserved|dataset' /tmp/out
+    grep -qx 1 /proc/sys/vm/swappiness
     case $HOSTNAME in
     n1) says '^Reserved block count: +0$' dumpe2fs -h /dev/nvme0n2 ;;
     n2) says discard findmnt /srv/trinas ;;

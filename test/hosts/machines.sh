@@ -3,7 +3,7 @@
 : "${work:?}" "${kernel:?}"
 
 # The hosts' clocks run this many times slower than the real one, which suits their emulated CPUs.
-slowdown=${SLOWDOWN:-8}
+slowdown=${SLOWDOWN:-4}
 
 # boot N: starts host N, with the files $work/N-*.raw as its NVMe disks after the system disk.
 boot() {

@@ -107,6 +107,22 @@ func (d Dir) Nodes() ([]string, error) {
 // ours is the directory for trinas's files in the cluster file system.
 const ours = "priv/trinas"
 
+// setRecord replaces a file in that directory with a value in JSON, or removes it.
+func (d Dir) setRecord(name string, value any, remove bool) error {
+	raw, err := json.Marshal(value)
+	if remove {
+		if err = d.files().remove(name); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+	} else if err == nil {
+		err = d.files().write(name, append(raw, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path.Join(d.String(), name), err)
+	}
+	return nil
+}
+
 func invitationFile(node string) (string, error) {
 	if !nodeName.MatchString(node) {
 		return "", fmt.Errorf("invitation for %q: not a valid node name", node)

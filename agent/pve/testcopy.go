@@ -2,9 +2,7 @@ package pve
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"strings"
 	"time"
@@ -41,16 +39,5 @@ func (d Dir) TestCopy(node string) (c TestCopy, err error) {
 // SetTestCopy replaces the note of a node, or removes it if c is the zero value. The agent's proxy has
 // no right to do this.
 func (d Dir) SetTestCopy(node string, c TestCopy) error {
-	raw, err := json.Marshal(c)
-	if c.VMID == 0 {
-		if err = d.files().remove(testCopyFile(node)); errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-	} else if err == nil {
-		err = d.files().write(testCopyFile(node), append(raw, '\n'))
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path.Join(d.String(), testCopyFile(node)), err)
-	}
-	return nil
+	return d.setRecord(testCopyFile(node), c, c.VMID == 0)
 }

@@ -41,7 +41,7 @@ NEWEST_DEBIAN ?= trixie
 # Scripts that predate shellcheck and are not clean yet. Every other script is checked.
 UNCHECKED_SCRIPTS = test/bench/kernel.sh test/boot/mount/%.sh test/boot/proxmox/install.sh test/e2e/checks.sh \
 	$(patsubst %,test/e2e/%/guest.sh,basic caches clock container crowd failover fence image loads nas nbd once outage posix pressure stress)
-SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) plugin/pct/fstrim plugin/tpm/swtpm_setup .ci/run $(wildcard debian/trinas.p*)
+SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin test -name '*.sh')) systemd/doshutdown plugin/pct/fstrim plugin/tpm/swtpm_setup .ci/run $(wildcard debian/trinas.p*)
 
 # Go packages by how their tests run: whole clusters in virtual time under test/seeded, agents as
 # processes, tests that only compute, and the rest of the product and of its tools.

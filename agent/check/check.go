@@ -106,6 +106,7 @@ func probes(witness bool) (all []probe) {
 		{certificatesCheck, checkCertificates, checkCertificates},
 		{mountsCheck, checkMounts, nil},
 		{guestsCheck, checkGuests, nil},
+		{guestsCheck, checkUPS, checkUPS},
 	} {
 		if !witness {
 			all = append(all, probe{p.name, p.onData})

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/agent/internal/problem"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -73,6 +74,19 @@ func (w *Watcher) look(dir pve.Dir, st replica.Status) error {
 			return err
 		}
 	}
-	w.store(Problems(c, st))
+	w.store(append(Problems(c, st), suspendedProblems(dir)...))
+	return nil
+}
+
+// suspendedProblems reports the changes of trinas shutdown until trinas-ha.service has undone them.
+func suspendedProblems(dir pve.Dir) []replica.Problem {
+	records, _ := dir.Shutdowns() // that service logs the error
+	for _, r := range records {
+		if r.Disarmed || r.PolicyBefore != "" {
+			return []replica.Problem{problem.HASuspended.Problem(replica.ProblemObject{},
+				"this ends a few minutes after the hosts have booted with a quorum; otherwise see systemctl status trinas-ha and ha-manager status",
+				"HA still has the settings of trinas shutdown, so it may neither recover nor migrate guests")}
+		}
+	}
 	return nil
 }

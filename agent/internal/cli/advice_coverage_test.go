@@ -46,6 +46,7 @@ var adviceExceptions = map[string]string{
 	"election-waits":          "its advice is put together at run time, and names no command",
 	"fallback-faulty":         onlyShows,
 	"guests-hang":             needsSystemd,
+	"ha-suspended":            "the advice is to wait, which the tests of agent/internal/disarm and make boot do",
 	"guests-stayed-off":       "pvenode needs Proxmox; make boot activates the guest's disk in its place",
 	"guests-wait":             onlyShows,
 	"ha-node-without-storage": "it needs Proxmox's ha-manager: TestRepairs_Random applies the commands to a model of it",

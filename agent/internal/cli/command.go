@@ -83,7 +83,7 @@ func (c *cli) addCommands(root *cobra.Command) {
 	}
 	group("setup", "Set up the cluster:",
 		c.prepareCommand(), c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.poolCommand(),
-		c.keysCommand(), c.checkCommand(), c.haCommand(), c.agentCommand())
+		c.keysCommand(), c.checkCommand(), c.haCommand(), c.shutdownCommand(), c.agentCommand())
 	group("volumes", "Manage volumes and their files:",
 		c.volumeCommand(), c.imageCommand(), c.lsCommand(), c.dfCommand())
 	group("protect", "Protect and restore guests:",
@@ -99,7 +99,8 @@ func (c *cli) addCommands(root *cobra.Command) {
 	root.SetCompletionCommandGroupID("program")
 
 	// These are hidden. The units and the package's scripts run them.
-	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand(), c.awaitStorageCommand(), c.awaitGuestsCommand())
+	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand(), c.restoreHACommand())
+	root.AddCommand(c.awaitStorageCommand(), c.awaitGuestsCommand())
 }
 
 // help is what a command does that only has others under it; its Args refuse unknown ones.

@@ -113,6 +113,8 @@ var (
 		Meaning: "Guests have not started after a boot, because their volumes were not served within node.startup_wait."})
 	HANodeWithoutStorage = declare(Kind{Name: "ha-node-without-storage", Severity: replica.Warning,
 		Meaning: "HA may place guests on a node that lacks their storage."})
+	HASuspended = declare(Kind{Name: "ha-suspended", Severity: replica.Warning,
+		Meaning: "trinas shutdown has disarmed HA or changed its shutdown policy, and that is not undone yet."})
 )
 
 // Restore points.

@@ -3,56 +3,15 @@ package power
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
+	"sync"
 	"time"
 
 	"trinas/agent/control"
-	"trinas/agent/pve"
 	"trinas/replica"
 )
-
-// Guest is one that Proxmox starts at a boot, and that has disks in volumes.
-type Guest struct {
-	ID    string `json:"id"`
-	Disks []Disk `json:"disks"`
-}
-
-// Disk is a file of a guest.
-type Disk struct {
-	Volume string `json:"volume"`
-	Path   string `json:"path"`
-}
-
-// BootGuests returns the guests of a Proxmox node that have onboot set, or that HA keeps running.
-func BootGuests(dir pve.Dir, node string) (guests []Guest, err error) {
-	layouts, err1 := dir.Layouts()
-	resources, err2 := dir.Resources()
-	configs, err3 := dir.GuestConfigs(0)
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return nil, err
-	}
-	for _, vmid := range slices.Sorted(maps.Keys(configs)) {
-		c, g := configs[vmid], Guest{ID: strconv.Itoa(vmid)}
-		starts := slices.Contains([]string{"1", "yes", "on", "true"}, c.Value("onboot"))
-		if i := slices.IndexFunc(resources, func(r pve.Resource) bool { return r.SID == c.Kind+":"+g.ID && r.State != "ignored" }); i >= 0 {
-			starts = resources[i].State == "started"
-		}
-		for _, d := range c.Disks() {
-			if i := slices.IndexFunc(layouts, func(l pve.Layout) bool { return l.Storage == d.Storage && l.Volume != "" }); i >= 0 && !d.Unused() {
-				path, _ := layouts[i].Path(d.Volname) // the volume counts in any case
-				g.Disks = append(g.Disks, Disk{layouts[i].Volume, path})
-			}
-		}
-		if starts && c.Node == node && len(g.Disks) > 0 {
-			guests = append(guests, g)
-		}
-	}
-	return guests, nil
-}
 
 // Agent is what AwaitStorage needs of *control.Client.
 type Agent interface {
@@ -60,17 +19,36 @@ type Agent interface {
 	Service(ctx context.Context, volume string) (control.Service, error)
 }
 
-// AwaitStorage waits until this node serves the volumes of the guests. It returns the guests that still lack one
-// after limit.
-func AwaitStorage(ctx context.Context, agent Agent, guests []Guest, limit time.Duration, say func(string)) (lacking []Guest) {
-	await(ctx, limit, "before guests start", say, func(ctx context.Context) (reasons []string) {
-		st, err := agent.Status(ctx)
+// Boot holds a host's guests back at its boot.
+type Boot struct {
+	Agent Agent
+	Limit time.Duration
+	Say   func(line string)
+	// Run runs a program of systemd, and returns its output.
+	Run func(ctx context.Context, program string, args ...string) ([]byte, error)
+}
+
+// AwaitStorage waits until this node serves the volumes of the guests. If it has to wait, the guests that need no volume
+// start meanwhile. It returns the guests that still lack a volume at the limit, or when ctx ends. After the boot, it
+// does nothing.
+func (b Boot) AwaitStorage(ctx context.Context, guests BootGuests) (lacking []Guest) {
+	unit := b.readGuestsUnit(ctx)
+	if unit.begun {
+		return nil
+	}
+	startEarly := sync.OnceFunc(func() { b.startEarly(ctx, unit, guests) })
+	waiting := func(line string) {
+		startEarly()
+		b.Say(line + "; to end the wait, run systemctl stop trinas-startup")
+	}
+	await(ctx, b.Limit, "before guests start", waiting, func(ctx context.Context) (reasons []string) {
+		st, err := b.Agent.Status(ctx)
 		byVolume := map[string]string{}
-		lacking = slices.DeleteFunc(slices.Clone(guests), func(g Guest) bool {
+		lacking = slices.DeleteFunc(slices.Clone(guests.onVolumes), func(g Guest) bool {
 			served := true
 			for _, d := range g.Disks {
 				if _, known := byVolume[d.Volume]; !known && err == nil {
-					byVolume[d.Volume] = whyUnserved(ctx, agent, st, d.Volume)
+					byVolume[d.Volume] = whyUnserved(ctx, b.Agent, st, d.Volume)
 				} else if !known {
 					byVolume[d.Volume] = err.Error()
 				}

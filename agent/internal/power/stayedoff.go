@@ -32,6 +32,8 @@ func NoteStayedOff(file string, guests []Guest) error {
 
 // StayedOff follows the guests in such a file until they start. The zero value has none.
 type StayedOff struct {
+	root string // of the host's files, in tests
+
 	mu      sync.Mutex
 	started map[string]bool
 	off     []string
@@ -40,8 +42,8 @@ type StayedOff struct {
 // ImageState is replica.Node.ImageState.
 type ImageState func(ctx context.Context, volume, path string) (replica.ImageState, error)
 
-// Update reads the file. A guest has started once one of its disks is active on any node, or is gone. state is nil
-// while activations from before the boot may remain. Calls must not overlap.
+// Update reads the file. A guest has started once it runs on this host, or one of its disks is active on any node, or is
+// gone. state is nil while activations from before the boot may remain. Calls must not overlap.
 func (s *StayedOff) Update(ctx context.Context, file string, state ImageState) {
 	var guests []Guest
 	if info, err := os.Stat(file); err == nil && time.Since(info.ModTime()) < stayedOffPeriod {
@@ -55,7 +57,10 @@ func (s *StayedOff) Update(ctx context.Context, file string, state ImageState) {
 	}
 	var off []string
 	for _, g := range guests {
-		s.started[g.ID] = s.started[g.ID] || state != nil && slices.ContainsFunc(g.Disks, func(d Disk) bool {
+		s.started[g.ID] = s.started[g.ID] || s.runsHere(g.ID) || state != nil && slices.ContainsFunc(g.Disks, func(d Disk) bool {
+			if d.Path == "" {
+				return false
+			}
 			image, err := state(ctx, d.Volume, d.Path)
 			return len(image.Writers) > 0 || errors.Is(err, replica.ErrNoImage) || errors.Is(err, replica.ErrNoVolume)
 		})
@@ -66,6 +71,14 @@ func (s *StayedOff) Update(ctx context.Context, file string, state ImageState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.off = off
+}
+
+// runsHere looks for the control group of a VM or a container, which the agent can see from its sandbox.
+func (s *StayedOff) runsHere(id string) bool {
+	return slices.ContainsFunc([]string{"qemu.slice/" + id + ".scope", "lxc/" + id}, func(group string) bool {
+		_, err := os.Stat(s.root + "/sys/fs/cgroup/" + group)
+		return err == nil
+	})
 }
 
 // Problems reports the guests that have not started yet. It never waits.

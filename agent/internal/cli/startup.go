@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"trinas/agent/ha"
+	"trinas/agent/internal/power"
+	"trinas/agent/pve"
+)
+
+// awaitStorageCommand is what trinas-startup.service runs.
+func (c *cli) awaitStorageCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "await-storage",
+		Short:  "Wait until the volumes of the guests that start at a boot are served",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg := configForUnit()
+			dir := pve.Dir(cfg.PVE.Dir)
+			if dir == "" || !dir.Present() {
+				return nil
+			}
+			fstab, _ := os.ReadFile("/etc/fstab") // a missing file mounts nothing
+			guests, err := power.ReadBootGuests(dir, ha.LocalNode(dir, cfg.Node.Name), string(fstab))
+			if err != nil {
+				return fmt.Errorf("guests do not wait for their volumes: %w; see systemctl status pve-cluster", err)
+			}
+			boot := power.Boot{Agent: c.client(), Limit: time.Duration(cfg.Node.StartupWait), Say: c.tellConsole,
+				Run: func(ctx context.Context, program string, args ...string) ([]byte, error) {
+					return exec.CommandContext(ctx, program, args...).CombinedOutput()
+				}}
+			lacking := boot.AwaitStorage(cmd.Context(), guests)
+			if len(lacking) == 0 {
+				return nil
+			}
+			c.tellConsole("the wait has ended, and some guests will stay off: trinas health names them")
+			return power.NoteStayedOff(power.StayedOffFile, lacking)
+		},
+	}
+}

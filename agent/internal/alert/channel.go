@@ -28,7 +28,16 @@ const (
 	outputGrace = 200 * time.Millisecond
 	// maxOutputBytes is how much of a failed program's output is reported.
 	maxOutputBytes = 300
+	// maxReadBytes is how much of a program's output is kept.
+	maxReadBytes = 64 << 10
 )
+
+var errTimeout = errors.New("it did not finish")
+
+// partialError is the error of a message that may have reached some of its recipients.
+type partialError struct{ error }
+
+func isPartial(err error) bool { return errors.As(err, new(partialError)) }
 
 // Channel delivers messages. Its methods return when ctx ends, and after a time limit of their own.
 // They also return the target in words, such as "mail to root".
@@ -102,22 +111,38 @@ func (l Local) Send(ctx context.Context, m Message) (string, error) {
 	return commandTarget, err
 }
 
-// notifyAndMail sends root a mail after all if Proxmox does not take the notification.
+// notifyAndMail sends root a mail after all if Proxmox does not take the notification. A failed target is no reason
+// for that, because the mail would go to the same one.
 func (l Local) notifyAndMail(ctx context.Context, m Message) (target string, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("it did not finish within %s", sendTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("%w within %s", errTimeout, sendTimeout))
 	defer cancel()
 	notify, to := l.recipients()
-	target = describe(notify, to)
-	if notify {
-		if err := l.Proxmox.notify(ctx, m); err != nil {
-			to = l.Config.Recipients()
-			target = fmt.Sprintf("%s, because %s failed: %v", describe(false, to), proxmoxTarget, err)
-		}
+	if !notify {
+		return describe(false, to), l.sendMail(ctx, m, to)
 	}
-	if len(to) == 0 {
-		return target, nil
+	log, err := l.Proxmox.notify(ctx, m)
+	if err != nil {
+		return l.mailInstead(ctx, m, err)
 	}
-	return target, l.sendMail(ctx, m, to)
+	if target, err = l.Proxmox.outcome(ctx, m, log); len(to) == 0 {
+		return target, err
+	}
+	target += ", and " + describe(false, to)
+	if mailErr := l.sendMail(ctx, m, to); mailErr != nil || err == nil {
+		return target, mailErr
+	}
+	return target, partialError{err}
+}
+
+// mailInstead mails all recipients after a notification has failed with cause.
+func (l Local) mailInstead(ctx context.Context, m Message, cause error) (target string, err error) {
+	to := l.Config.Recipients()
+	target = fmt.Sprintf("%s, because %s failed: %v", describe(false, to), proxmoxTarget, cause)
+	if err = l.sendMail(ctx, m, to); err == nil && errors.Is(cause, errTimeout) {
+		// A target that hangs will not get the mail either, but those after it may.
+		err = partialError{fmt.Errorf("%s: %w, so a target may be unreachable; %s", proxmoxTarget, cause, notificationsAdvice)}
+	}
+	return target, err
 }
 
 func (l Local) sendMail(ctx context.Context, m Message, to []string) error {
@@ -166,35 +191,41 @@ func (l Local) findSendmail() error {
 // run runs cmd, and kills it with its children when ctx ends or after limit. It does not wait for a
 // killed process, which may hang in the kernel. The error includes the start of the output.
 func run(ctx context.Context, cmd *exec.Cmd, limit time.Duration) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("it did not finish within %s", limit))
+	_, err := output(ctx, cmd, limit)
+	return err
+}
+
+// output is like run, and returns what a successful program has printed.
+func output(ctx context.Context, cmd *exec.Cmd, limit time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w within %s", errTimeout, limit))
 	defer cancel()
-	var output outputStart
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, outputGrace
+	var out outputStart
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, outputGrace
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
-		return err
+		return "", err
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	select {
 	case <-ctx.Done():
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have just ended
-		return context.Cause(ctx)
+		return "", context.Cause(ctx)
 	case err := <-ended:
 		if err == nil || errors.Is(err, exec.ErrWaitDelay) {
-			return nil
+			return string(out), nil
 		}
-		if said := strings.TrimSpace(string(output)); said != "" {
-			return fmt.Errorf("%w: %s", err, text.Message(said))
+		if said := strings.TrimSpace(string(out[:min(len(out), maxOutputBytes)])); said != "" {
+			return "", fmt.Errorf("%w: %s", err, text.Message(said))
 		}
-		return err
+		return "", err
 	}
 }
 
-// outputStart keeps the first maxOutputBytes that are written to it.
+// outputStart keeps the first maxReadBytes that are written to it.
 type outputStart []byte
 
 func (o *outputStart) Write(p []byte) (int, error) {
-	*o = append(*o, p[:min(len(p), maxOutputBytes-len(*o))]...)
+	*o = append(*o, p[:min(len(p), maxReadBytes-len(*o))]...)
 	return len(p), nil
 }

@@ -77,7 +77,7 @@ type Monitor struct {
 	readyAt   time.Time // this node leaves the sending to others before this time
 	retry     time.Duration
 	failure   error // of the last delivery
-	// undelivered is the failure of an alert that no other node has sent either.
+	// undelivered is the failure of an alert that no other node has sent either, or that some recipients lack.
 	undelivered error
 	alertFailed bool // failure belongs to an alert that is still unsent
 	tracker     changeTracker
@@ -217,8 +217,10 @@ func (m *Monitor) deliver(ctx context.Context) {
 func (m *Monitor) finish(message Message, keys []string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// A retry repeats the message for the targets that work. So a node gives up at its second partial delivery in a row.
+	givesUp := isPartial(err) && isPartial(m.failure)
 	m.own.Sending, m.failure, m.alertFailed = false, err, err != nil
-	if err != nil {
+	if err != nil && !givesUp {
 		m.retry = min(max(2*m.retry, firstRetry), lastRetry)
 		m.own.Ready, m.readyAt = false, time.Now().Add(m.retry)
 		return
@@ -227,6 +229,9 @@ func (m *Monitor) finish(message Message, keys []string, err error) {
 	next := m.last.after(m.own.ID, message.Verdict, time.Now())
 	next.Problems = keys
 	m.setRecord(next)
+	if message.Verdict != replica.OK { // or a failing target that gets only OK would make the verdict flap
+		m.undelivered = err
+	}
 }
 
 // setRecord replaces the record of the last message. m.mu must be held.

@@ -50,16 +50,20 @@ func (p Proxmox) takesRootMail() bool {
 	return !rootAlias.Match(aliases) && mailForward.Match(forward)
 }
 
-// notify sends a message as a notification. A test is a warning, so that it passes the matchers for real alerts.
-func (p Proxmox) notify(ctx context.Context, m Message) error {
-	severity := "info"
+// severity is that of a notification. A test is a warning, so that it passes the matchers for real alerts.
+func (m Message) severity() string {
 	switch {
 	case m.Test || m.Verdict == replica.Warning:
-		severity = "warning"
+		return "warning"
 	case m.Verdict == replica.Critical:
-		severity = "error"
+		return "error"
 	}
-	return p.call(ctx, "notify", map[string]string{"severity": severity, "subject": m.subject(), "body": m.body()})
+	return "info"
+}
+
+// notify sends a message as a notification. A target's failure is no error here: see outcome.
+func (p Proxmox) notify(ctx context.Context, m Message) (log string, err error) {
+	return p.call(ctx, "notify", map[string]string{"severity": m.severity(), "subject": m.subject(), "body": m.body()})
 }
 
 // record adds the changes to the cluster log, if this is a node of Proxmox.
@@ -77,16 +81,17 @@ func (p Proxmox) record(ctx context.Context, changes []Change) error {
 		}
 		entries = append(entries, map[string]string{"priority": priority, "text": oneLine("trinas: "+line, maxLineBytes)})
 	}
-	return p.call(ctx, "write_log", entries)
+	_, err := p.call(ctx, "write_log", entries)
+	return err
 }
 
-// call runs a function of Trinas::Notify.
-func (p Proxmox) call(ctx context.Context, function string, input any) error {
+// call runs a function of Trinas::Notify, and returns its output.
+func (p Proxmox) call(ctx context.Context, function string, input any) (string, error) {
 	raw, err := json.Marshal(input)
 	if err != nil {
-		return err
+		return "", err
 	}
 	cmd := exec.Command(p.path("usr/bin/perl"), "-MTrinas::Notify", "-e", "Trinas::Notify::"+function+"()")
-	cmd.Stdin = bytes.NewReader(raw)
-	return run(ctx, cmd, proxmoxTimeout)
+	cmd.Stdin, cmd.Env = bytes.NewReader(raw), append(os.Environ(), "PVE_LOG=info")
+	return output(ctx, cmd, proxmoxTimeout)
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"trinas/agent/config"
 	"trinas/replica"
@@ -33,14 +35,14 @@ func proxmoxHost(t *testing.T, perl string, more map[string]string) (Local, stri
 
 // Goal: root's mail becomes a notification only if Proxmox alone would get it, and mail follows a failure.
 func TestSend_Proxmox(t *testing.T) {
-	const works = "cat >input"
+	const works, proxmox = "echo '" + notifiedLine + "' >&2", proxmoxTarget + " (chat)"
 	for name, c := range map[string]struct {
 		perl, mail     string
 		files          map[string]string
 		target, mailed string
 	}{
-		"the default":       {works, "root", nil, proxmoxTarget, ""},
-		"a further address": {works, "root, ops@example.com", nil, proxmoxTarget + ", and mail to ops@example.com", "ops@example.com"},
+		"the default":       {works, "root", nil, proxmox, ""},
+		"a further address": {works, "root, ops@example.com", nil, proxmox + ", and mail to ops@example.com", "ops@example.com"},
 		"another address":   {works, "ops@example.com", nil, "mail to ops@example.com", "ops@example.com"},
 		"an alias":          {works, "root", map[string]string{"etc/aliases": "root: ops@example.com\n"}, "mail to root", "root"},
 		"a forward":         {works, "root", map[string]string{"root/.forward": "|/usr/bin/proxmox-mail-forward\nops@example.com\n"}, "mail to root", "root"},
@@ -73,4 +75,68 @@ func TestProxmox_Severity(t *testing.T) {
 	if err != nil || len(got) != 2 || got[0].Priority != "err" || got[1].Priority != "info" || strings.ContainsAny(got[0].Text+got[1].Text, "\n\x00") {
 		t.Errorf("%+v: %v", got, err)
 	}
+}
+
+const notifiedLine = "INFO: notified via target `chat`\n"
+
+// Goal: a notification counts as sent only as far as Proxmox's log says so.
+func TestSend_ProxmoxTargets(t *testing.T) {
+	const failed = "ERROR: could not notify via target `office`: refused\n"
+	critical, warning := Message{Verdict: replica.Critical}, Message{Verdict: replica.Warning}
+	for name, c := range map[string]struct {
+		log, version, mail string
+		message            Message
+		says               string
+		fails, partial     bool
+	}{
+		"the only target":    {failed, "0.9.3", "root", warning, "`office`: refused", true, false},
+		"a deleted target":   {"ERROR: could not notify via target 'x', it does not exist", "0.9.3", "root", warning, "not exist", true, false},
+		"one of many":        {strings.Repeat(notifiedLine, 20) + failed, "0.9.3", "root", warning, "`office`: refused", true, true},
+		"a further address":  {failed, "0.9.3", "root, ops@example.com", warning, "`office`: refused", true, true},
+		"no matcher":         {"", "0.10.1", "root", critical, "no matcher", true, false},
+		"a disabled target":  {"INFO: skipping disabled target 'x'", "0.8.9", "root", Message{Test: true}, "no matcher", true, false},
+		"only errors wanted": {"", "0.9.3", "root", warning, "no target", false, false},
+		"a silent version":   {"", "0.9.2", "root", critical, "unconfirmed", false, false},
+	} {
+		channel, dir := proxmoxHost(t, "cat log >&2", map[string]string{"log": c.log})
+		script(t, dir, "usr/bin/dpkg-query", "echo "+c.version)
+		channel.Config.Mail = c.mail
+		said, err := served(t, channel).Send(t.Context(), c.message)
+		if err != nil {
+			said = err.Error()
+		}
+		if !strings.Contains(said, c.says) || (err != nil) != c.fails || isPartial(err) != c.partial {
+			t.Errorf("%s: %s: %#v", name, said, err)
+		}
+	}
+}
+
+// Goal: the mail that follows a target's hang does not hide it.
+func TestSend_ProxmoxHangs(t *testing.T) {
+	channel, dir := proxmoxHost(t, "", nil)
+	hang := run(t.Context(), exec.Command("sleep", "600"), time.Millisecond)
+	if _, err := channel.mailInstead(t.Context(), oddMessage(), hang); !isPartial(err) || read(t, dir, "mailed") == "" {
+		t.Error(err)
+	}
+}
+
+// Goal: if one of several targets fails, every node tries, the repetitions end, and health reports it until a test succeeds.
+func TestMonitor_PartialDelivery(t *testing.T) {
+	simulate(t, "a b c", func(c *testCluster) {
+		c.set("a b c", func(n *testNode) { n.sendErr = partialError{errors.New("refused")} })
+		sender := c.node("a").monitor
+		for i, verdict := range []replica.Verdict{replica.Warning, replica.Critical} {
+			c.setFault("a", verdict)
+			c.expect(time.Hour)
+			attempts := 0
+			c.set("a b c", func(n *testNode) { attempts += n.attempts })
+			if attempts != 4+i || len(sender.Problems()) != 1 {
+				t.Errorf("%s: after %d attempts: %v", verdict, attempts, sender.Problems())
+			}
+		}
+		c.set("a", func(n *testNode) { n.sendErr = nil })
+		if sender.Test(c.t.Context()); len(sender.Problems()) > 0 {
+			t.Error("the problem remains after a test")
+		}
+	})
 }

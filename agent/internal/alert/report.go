@@ -65,6 +65,10 @@ func (m *Monitor) Problems() []replica.Problem {
 	if m.undelivered == nil {
 		return nil
 	}
+	lost := "an alert, and no other node has delivered it"
+	if isPartial(m.undelivered) {
+		lost = "an alert to all targets"
+	}
 	return []replica.Problem{problem.AlertsFail.Problem(replica.ProblemObject{Nodes: m.own.Name}, fmt.Sprintf("on %s: %v", m.own.Name, m.undelivered),
-		"node %s could not deliver an alert, and no other node has delivered it", m.own.Name)}
+		"node %s could not deliver %s", m.own.Name, lost)}
 }

@@ -29,8 +29,9 @@ type request struct {
 }
 
 type reply struct {
-	Target string `json:"target,omitempty"`
-	Error  string `json:"error,omitempty"`
+	Target  string `json:"target,omitempty"`
+	Error   string `json:"error,omitempty"`
+	Partial bool   `json:"partial,omitempty"` // the error is a partialError
 }
 
 // Service is a Channel that delivers through the process that listens at this Unix socket.
@@ -68,6 +69,8 @@ func (s Service) ask(ctx context.Context, req request, limit time.Duration) (str
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("trinas-alert.service has not answered (%w); see systemctl status trinas-alert", err)
+	case r.Partial:
+		return r.Target, partialError{errors.New(r.Error)}
 	case r.Error != "":
 		return r.Target, errors.New(r.Error)
 	}
@@ -126,7 +129,7 @@ func answer(ctx context.Context, conn net.Conn, open func() Channel) {
 		r.Target, err = channel.Send(ctx, *req.Message)
 	}
 	if err != nil {
-		r.Error = err.Error()
+		r.Error, r.Partial = err.Error(), isPartial(err)
 	}
 	_ = json.NewEncoder(conn).Encode(r) // the agent may be gone
 }

@@ -41,9 +41,10 @@ func (c *cli) alertTestCommand() *cobra.Command {
 		Long: `Has this node's agent send a test message the same way as a real alert. Any node may become the
 sender, so test all of them with --all.
 
-Each line says which way the message took. "sent" means that Proxmox or the local mail server has
-accepted it, or that alert.command has succeeded. Check that it arrives. To Proxmox, a test has the
-severity warning. The exit status is 1 if a node could not send.`,
+Each line says which way the message took. "sent" means that Proxmox's targets or the local mail
+server have accepted it, or that alert.command has succeeded. Check that it arrives. To Proxmox, a
+test has the severity warning. It fails if any target fails, or if no matcher passes it on. The exit
+status is 1 if a node could not send.`,
 		Example: `  trinas alert test
   trinas alert test --all`,
 		Args: cobra.NoArgs,

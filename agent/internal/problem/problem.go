@@ -74,7 +74,7 @@ var (
 	AgentCrashes = declare(Kind{Name: "agent-crashes", Severity: replica.Warning,
 		Meaning: "A node's agent has ended unexpectedly three times within 24 hours. Drills and reboots do not count."})
 	AlertsFail = declare(Kind{Name: "alerts-fail", Severity: replica.Warning,
-		Meaning: "No node could deliver an alert. It ends when an alert or a test message is delivered."})
+		Meaning: "No node could deliver an alert to all targets. It ends when an alert or a test message is delivered."})
 	PortNotServed = declare(Kind{Name: "port-not-served", Severity: replica.Warning,
 		Meaning: "A node does not listen at an address of nfs.listen, metrics.listen or web.listen."})
 	VersionsDiffer = declare(Kind{Name: "versions-differ", Severity: replica.Warning,

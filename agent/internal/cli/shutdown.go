@@ -40,8 +40,8 @@ func (c *cli) shutdownCommand() *cobra.Command {
 		Use:   "shutdown",
 		Short: "Power this host off as part of the whole site, also with Proxmox HA",
 		Long: `Prepares Proxmox HA for the shutdown of all hosts, and powers this one off. Have the UPS software
-run it on every host, or run it once with --all. For a single host, use "systemctl poweroff", so that
-HA can migrate its guests.
+run it on every host, or run it once with --all. For a single host, use "systemctl poweroff", so
+that HA can migrate its guests.
 
 The command disarms HA. Before Proxmox VE 9.2, or if that takes too long, it replaces the policy
 "migrate" by "failover". After the boot, any host undoes exactly these changes.

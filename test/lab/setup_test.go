@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -100,4 +102,51 @@ func TestSetup_Route(t *testing.T) {
 		st, err := n1.Status(ctx)
 		return err == nil && st.Nodes[1].Address == "10.77.0.2:7370", err
 	}))
+}
+
+// Goal: a playbook can run twice, and on all nodes at once. It fails only where it asks for something else.
+func TestSetup_IfNotExists(t *testing.T) {
+	t.Parallel()
+	u := newPlay(t, 2*time.Minute, Options{})
+	u.startAll(u.lab.Nodes...)
+	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
+	words := func(line string) []string { return strings.Fields(line + " --if-not-exists --json") }
+	for run, changed := range []string{`"changed": true`, `"changed": false`} {
+		u.says(n1, 0, changed, words("init --name office --network "+Subnet+" --data-dir "+n1.DataDir())...)
+		for i, flag := range []string{"", " --witness"} {
+			inv, err := n1.Invite(u.ctx)
+			u.must(err)
+			u.says(u.lab.Nodes[i+1], 0, changed, words("join "+n1.Addr+" --token "+inv.Token+flag)...)
+		}
+		var all sync.WaitGroup
+		var creators atomic.Int32
+		for _, n := range []*Node{n1, n2} {
+			all.Go(func() {
+				out, err := n.CLI(u.ctx, words("volume create vms --replicas 2")...)
+				if err != nil {
+					t.Error(err)
+				} else if strings.Contains(string(out), `"changed": true`) {
+					creators.Add(1)
+				}
+			})
+		}
+		if all.Wait(); int(creators.Load()) != 1-run {
+			t.Errorf("run %d: %d nodes have created the volume", run+1, creators.Load())
+		}
+	}
+	u.says(n1, 0, `"token": "trinas1.`, words("init --name office")...)
+	u.says(n1, 1, "exists already", "volume", "create", "vms")
+	u.says(n3, 1, "correct --witness", words("join "+n1.Addr)...)
+	for line, want := range map[string]string{
+		"init --name other":                         "correct --name",
+		"init --name office --node n9":              "correct --node",
+		"init --name office --data-dir /none/other": "correct --data-dir",
+		"init --name office --network 10.78.0.0/24": "correct --network",
+		"join 10.77.0.9 --token trinas1.0.0":        "correct the address",
+		"volume create vms --replicas 1":            "correct --replicas",
+		"volume create vms --pool hdd":              "correct --pool",
+		"volume create vms --no-trash":              "has a trash",
+	} {
+		u.says(n2, 1, want, words(line)...)
+	}
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -28,6 +29,8 @@ The command prints the disk and the network. It warns if the data is on the root
 traffic on corosync's link. It never edits trinas.toml: --data-dir overrides data_dir through
 trinas.auto.toml, and a --network that contradicts a key in [peer] is refused.
 
+With --if-not-exists, a member of that cluster only prints a new token.
+
 On Proxmox the other nodes of the Proxmox cluster join automatically, seconds after their agents
 start. Their invitations are in /etc/pve/priv/trinas, which only root can read. See pve.dir in
 trinas.toml(5).`,
@@ -38,18 +41,30 @@ trinas.toml(5).`,
 			if err != nil {
 				return err
 			}
-			if options.DataDir == "" && c.socket == config.Socket { // another agent has another configuration
-				if err := checkNotReinstalled(node); err != nil {
-					return err
-				}
+			var inv struct {
+				control.Created
+				change
 			}
-			var inv control.Created
-			err = c.offerToAgent(options.DataDir, func() (err error) {
-				inv, err = c.client().InitWith(cmd.Context(), cluster, node, options)
-				return err
+			wanted := wantedNode{SetupOptions: options, cluster: cluster, name: node}
+			inv.change, err = c.enterUnlessMember(cmd.Context(), choices.ifNotExists, wanted, &inv.Setup, func() error {
+				if options.DataDir == "" && c.socket == config.Socket { // another agent has another configuration
+					if err := checkNotReinstalled(node); err != nil {
+						return err
+					}
+				}
+				return c.offerToAgent(options.DataDir, func() (err error) {
+					inv.Created, err = c.client().InitWith(cmd.Context(), cluster, node, options)
+					return err
+				})
 			})
 			if err != nil {
 				return err
+			}
+			if !inv.Changed {
+				if inv.Invitation, err = c.client().Token(cmd.Context()); err != nil {
+					return fmt.Errorf("cluster %s exists, but cannot create a token: %w", cluster, err)
+				}
+				return c.printSetup(term.Say(inv, "Cluster %s exists already. On another node, within an hour:\n\n    %s\n", cluster, inv.Command), inv.Setup)
 			}
 			return c.printSetup(term.Say(inv, "Cluster %s is created. On another node, within an hour:\n\n    %s\n\n"+
 				"For one more node after that: trinas token\n"+
@@ -102,13 +117,16 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 					return err
 				}
 			}
-			if token == "" {
-				return errors.New("a token is needed: trinas token prints one on a member; give it by --token or --token-file")
-			}
 			var chosen control.Setup
-			err = c.offerToAgent(options.DataDir, func() (err error) {
-				chosen, err = c.client().JoinWith(cmd.Context(), node, args[0], token, witness, options)
-				return err
+			wanted := wantedNode{SetupOptions: options, name: node, witness: witness, member: args[0], token: token}
+			done, err := c.enterUnlessMember(cmd.Context(), choices.ifNotExists, wanted, &chosen, func() error {
+				if token == "" {
+					return errors.New("a token is needed: trinas token prints one on a member; give it by --token or --token-file")
+				}
+				return c.offerToAgent(options.DataDir, func() (err error) {
+					chosen, err = c.client().JoinWith(cmd.Context(), node, args[0], token, witness, options)
+					return err
+				})
 			})
 			if err != nil {
 				return err
@@ -120,7 +138,11 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 			result := struct {
 				Joined string        `json:"joined"`
 				Setup  control.Setup `json:"setup,omitzero"`
-			}{args[0], chosen}
+				change
+			}{args[0], chosen, done}
+			if !done.Changed {
+				return c.printSetup(term.Say(result, "This node belongs to the cluster of %s already.\n", args[0]), chosen)
+			}
 			return c.printSetup(term.Say(result, "This node has joined the cluster of %s%s.\ntrinas status shows the redundancy, and the progress of copying the volumes.\n", args[0], as), chosen)
 		},
 	}

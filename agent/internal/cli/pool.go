@@ -59,17 +59,24 @@ A node that has a pool cannot be downgraded to release 0.4.0.`,
 			if dir.Path, err = absoluteDir("the directory", args[1]); err != nil {
 				return err
 			}
-			pool, err := c.offerPoolDir(cmd.Context(), args[0], dir, c.client().AddPool)
-			if err != nil {
+			pool := addedPool{change: change{Changed: ownPools(cmd.Context(), c.client())[args[0]].Path != dir.Path}}
+			if pool.Pool, err = c.offerPoolDir(cmd.Context(), args[0], dir, c.client().AddPool); err != nil {
 				return err
 			}
-			return c.printWarned(term.Show(pool, func(p control.Pool) string {
-				return fmt.Sprintf("Node %s has pool %s. Once the other nodes have it too: trinas volume create NAME --pool %[2]s\n\n", p.Node, p.Name) + poolDiskText(p)
+			return c.printWarned(term.Show(pool, func(p addedPool) string {
+				return fmt.Sprintf("Node %s has pool %s. Once the other nodes have it too: trinas volume create NAME --pool %[2]s\n\n", p.Node, p.Name) + poolDiskText(p.Pool)
 			}), pool.Warnings)
 		},
 	}
 	cmd.Flags().BoolVar(&dir.OnRoot, "on-root", false, onRootHelp)
+	addIfNotExists(cmd, new(bool)) // this command does that without the flag too
 	return cmd
+}
+
+// addedPool is the result of trinas pool add.
+type addedPool struct {
+	control.Pool
+	change
 }
 
 // offerPoolDir sends a request for a pool's directory, after it has given that to the agent's user. It

@@ -46,6 +46,9 @@ func TestPool(t *testing.T) {
 		t.Errorf("the refused commands have left %v", left)
 	}
 	for _, step := range [][2]string{
+		{"pool add hdd " + dir + " --if-not-exists --json", `"changed": true`},
+		{"pool add hdd " + dir + " --if-not-exists --json", `"changed": false`},
+		{"pool add hdd " + disk + "/other --if-not-exists", "error: node n1 has pool hdd already"},
 		{"pool add hdd " + dir, "Node n1 has pool hdd"},
 		{"pool add hdd " + dir + " --json", `"file_system": "tmpfs"`},
 		{"pool add other " + disk + "/other", "error: directory " + disk + "/other for pool other: it is on the same file system as pool hdd"},

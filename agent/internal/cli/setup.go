@@ -14,9 +14,13 @@ import (
 )
 
 // setupFlags are the flags that trinas init and trinas join share.
-type setupFlags struct{ dataDir, network string }
+type setupFlags struct {
+	dataDir, network string
+	ifNotExists      bool
+}
 
 func (f *setupFlags) register(cmd *cobra.Command) {
+	addIfNotExists(cmd, &f.ifNotExists)
 	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "empty or new `directory` on the data disk")
 	cmd.Flags().StringVar(&f.network, "network", "", "storage network in `CIDR` notation, such as 192.0.2.0/24")
 	// Both flags were defined in the lines above.

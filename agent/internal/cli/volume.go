@@ -30,7 +30,7 @@ func (c *cli) volumeCommand() *cobra.Command {
 
 func (c *cli) volumeCreate() *cobra.Command {
 	var replicas int
-	var noTrash bool
+	var noTrash, ifNotExists bool
 	var pool string
 	cmd := &cobra.Command{
 		Use:   "create NAME",
@@ -51,21 +51,40 @@ func (c *cli) volumeCreate() *cobra.Command {
 			case noTrash:
 				create = client.CreateVolumeWithoutTrash
 			}
-			v, err := create(cmd.Context(), args[0], replicas)
+			var v createdVolume
+			var err error
+			wanted := wantedVolume{name: args[0], pool: pool, replicas: replicas, noTrash: noTrash}
+			v.change, err = c.unlessExists(cmd.Context(), ifNotExists, wanted.compare, func() (err error) {
+				v.VolumeStatus, err = create(cmd.Context(), args[0], replicas)
+				return err
+			})
+			if err == nil && !v.Changed {
+				v.VolumeStatus, err = c.awaitPrimary(cmd.Context(), wanted)
+			}
 			if err != nil {
 				return err
+			}
+			if !v.Changed {
+				return c.print(term.Say(v, "Volume %s exists already.\n", v.Name))
 			}
 			if v.TrashSec == 0 && !noTrash {
 				_ = c.errOut.Printf("Warning: %s has no trash, because a node is down or too old. Later, run trinas volume set %[1]s --trash 3d\n", v.Name)
 			}
-			return c.print(term.Show(v, func(v replica.VolumeStatus) string { return createdText(v, replicas) }))
+			return c.print(term.Show(v, func(v createdVolume) string { return createdText(v.VolumeStatus, replicas) }))
 		},
 	}
+	addIfNotExists(cmd, &ifNotExists)
 	cmd.Flags().IntVar(&replicas, "replicas", 0, "`number` of replicas: 1, 3 or 5, or 2 with a witness (default: 3 or 2; in a smaller cluster 1, growing as nodes join)")
 	cmd.Flags().BoolVar(&noTrash, "no-trash", false, "do not keep removed disks for three days")
 	cmd.Flags().StringVar(&pool, "pool", "", "the `pool` that stores the replicas (default: the data directory)")
 	_ = cmd.RegisterFlagCompletionFunc("pool", c.completePool) // the flag exists
 	return cmd
+}
+
+// createdVolume is the result of trinas volume create.
+type createdVolume struct {
+	replica.VolumeStatus
+	change
 }
 
 // createdText is what trinas volume create --replicas N says.

@@ -45,11 +45,19 @@ func (fs onZFS) mount(c *cluster, _ int, n *lab.Node) {
 	c.run(fmt.Sprintf("zpool create -f -o ashift=12 -m none %s %s", n.Name, fs.partition))
 	c.t.Cleanup(func() { c.run("zpool destroy -f " + n.Name) })
 	c.run(fmt.Sprintf("zfs create -o mountpoint=%s %s/trinas", n.DataDir(), n.Name))
-	c.run("zfs create " + n.Name + "/other")
+	c.run("zfs create -o mountpoint=none " + fs.limit(n) + "/other")
 	if fs.recommended {
-		c.run("zfs set recordsize=16K " + n.Name + "/trinas")
+		c.run("zfs set recordsize=16K quota=800M reservation=800M " + n.Name + "/trinas")
 		c.run("zfs create -o recordsize=128K -o reservation=256M " + n.Name + "/trinas/log")
 	}
+}
+
+// limit returns the dataset whose space runs out: the one with the quota, or the pool.
+func (fs onZFS) limit(n *lab.Node) string {
+	if fs.recommended {
+		return n.Name + "/trinas"
+	}
+	return n.Name
 }
 
 func (onZFS) settle(c *cluster, n *lab.Node) { c.run("zpool sync " + n.Name) }
@@ -60,20 +68,22 @@ func (c *cluster) number(line string) uint64 {
 	return n
 }
 
-// squeeze reserves the pool's space for another dataset.
+// squeeze reserves that space for another dataset.
 func (fs onZFS) squeeze(c *cluster, n *lab.Node, leaveBytes uint64) {
 	c.await("a reservation in pool "+n.Name, func() error { // the agent may be writing
 		fs.settle(c, n)
-		free := c.number("zfs get -Hpo value available " + n.Name)
+		free := c.number("zfs get -Hpo value available " + fs.limit(n))
 		if free <= leaveBytes {
 			return nil
 		}
-		taken := max(c.number("zfs get -Hpo value reservation "+n.Name+"/other"), c.number("zfs get -Hpo value used "+n.Name+"/other"))
-		return exec.Command("zfs", "set", fmt.Sprint("reservation=", taken+free-leaveBytes), n.Name+"/other").Run()
+		taken := max(c.number("zfs get -Hpo value reservation "+fs.limit(n)+"/other"), c.number("zfs get -Hpo value used "+fs.limit(n)+"/other"))
+		return exec.Command("zfs", "set", fmt.Sprint("reservation=", taken+free-leaveBytes), fs.limit(n)+"/other").Run()
 	})
 }
 
-func (onZFS) release(c *cluster, n *lab.Node) { c.run("zfs set reservation=none " + n.Name + "/other") }
+func (fs onZFS) release(c *cluster, n *lab.Node) {
+	c.run("zfs set reservation=none " + fs.limit(n) + "/other")
+}
 
 // particular has ZFS snapshots keep what a guest overwrites, until the pools are full.
 func (fs onZFS) particular(c *cluster, m *image) {

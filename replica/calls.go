@@ -40,7 +40,7 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 		n.pools.ProbeDisks(ctx)
 		return reply, nil
 	case call.Shutdown:
-		return n.answerShutdown(reply)
+		return n.answerShutdown(from, reply)
 	case call.State:
 		return n.answerState(ctx, req, reply)
 	case call.Certify:

@@ -98,14 +98,14 @@ type Node struct {
 	primaries sync.Map
 
 	// The input of health and statistics that no part owns.
-	hostReport   atomic.Pointer[Machine]
-	speed        slowlog.Detector
-	counters     counters
-	volumeSpace  knownSpace
-	duplicates   duplicateNodes
-	oneWayLinks  oneWayLinks
-	clusterLed   atomic.Int64 // when the cluster group last had a leader, on the node's clock
-	shuttingDown atomic.Bool  // AnnounceShutdown was called
+	hostReport  atomic.Pointer[Machine]
+	speed       slowlog.Detector
+	counters    counters
+	volumeSpace knownSpace
+	duplicates  duplicateNodes
+	oneWayLinks oneWayLinks
+	clusterLed  atomic.Int64 // when the cluster group last had a leader, on the node's clock
+	shutdowns   shutdowns
 }
 
 // HandOver transfers every leadership that this node holds. It returns when other nodes lead or ctx

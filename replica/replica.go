@@ -94,6 +94,9 @@ type Options struct {
 	PoolStuckAfter time.Duration
 	// DataDisk is shared by the nodes that a process opens in turn, with and without the data disk. It may be nil.
 	DataDisk *DataDisk
+	// HostShutdown reports whether the host's shutdown has begun, and whether the other hosts are about to begin
+	// theirs. See AnnounceShutdown. It must not block, and may be nil.
+	HostShutdown func() (begun, othersFollow bool)
 
 	// LogBytes limits the log that is retained for lagging replicas. The default is 2 GiB.
 	LogBytes int64

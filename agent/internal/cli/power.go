@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"os/exec"
 	"strings"
 	"time"
@@ -12,17 +13,21 @@ import (
 	"trinas/agent/internal/power"
 )
 
+// This file has the commands that trinas-announce.service and trinas-shutdown.service run.
+
 func (c *cli) awaitGuestsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "await-guests",
 		Short:  "At a shutdown, wait while guests on other nodes need this node",
 		Hidden: true,
 		Args:   cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			state, _ := exec.CommandContext(cmd.Context(), "systemctl", "is-system-running").Output() // it fails unless "running"
-			if strings.TrimSpace(string(state)) != "stopping" {
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if !isHostStopping(cmd.Context()) {
 				return nil
 			}
+			defer func() { // a soft reboot keeps /run
+				err = errors.Join(err, power.OfHost(c.socket).Withdraw(), power.OfSite(c.socket).Withdraw())
+			}()
 			ctx, cancel := context.WithTimeout(cmd.Context(), askTimeout)
 			defer cancel()
 			client := c.client()
@@ -33,6 +38,27 @@ func (c *cli) awaitGuestsCommand() *cobra.Command {
 			return power.AwaitOtherGuests(cmd.Context(), client.Ask, st.Node.Name, time.Duration(configForUnit().Node.ShutdownWait), c.tellConsole)
 		},
 	}
+}
+
+func (c *cli) announceShutdownCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "announce-shutdown",
+		Short:  "At a shutdown, tell the other nodes that it has begun",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !isHostStopping(cmd.Context()) {
+				return nil
+			}
+			return power.OfHost(c.socket).Publish()
+		},
+	}
+}
+
+// isHostStopping tells a shutdown from the stop of a single unit.
+func isHostStopping(ctx context.Context) bool {
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails unless "running"
+	return strings.TrimSpace(string(state)) == "stopping"
 }
 
 // configForUnit returns the defaults if the configuration has a mistake, because nobody is there to correct it.

@@ -18,6 +18,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/internal/disarm"
+	"trinas/agent/internal/power"
 	"trinas/agent/internal/term"
 	"trinas/agent/pve"
 )
@@ -71,7 +72,7 @@ after that. If a step fails, it still powers this host off, and exits with 1.`,
 			}
 			signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // the caller may end first
 			cfg := configForUnit()
-			s := shutdown{host: c.haHost(cfg), all: all, deadlineFile: deadlineFile}
+			s := shutdown{host: c.haHost(cfg), all: all, deadlineFile: deadlineFile, announcement: power.OfSite(c.socket)}
 			result, err := s.run(context.WithoutCancel(cmd.Context()), cmp.Or(timeout, time.Duration(cfg.Node.ShutdownWait)+shutdownMargin))
 			return errors.Join(c.print(term.Show(result, poweringOffText)), err)
 		},
@@ -111,6 +112,7 @@ type shutdown struct {
 	host         disarm.Host
 	all          bool
 	deadlineFile string
+	announcement power.Announcement
 }
 
 // run takes each step, whatever has failed before it.
@@ -123,6 +125,7 @@ func (s shutdown) run(ctx context.Context, timeout time.Duration) (poweringOff, 
 		}
 		return err == nil
 	}
+	succeeded(s.announcement.Publish(), "other hosts may not stay for this one")
 	suspending, cancel := context.WithTimeout(ctx, min(disarm.SuspendTimeout, timeout/2))
 	defer cancel()
 	var err error
@@ -145,6 +148,7 @@ func (s shutdown) run(ctx context.Context, timeout time.Duration) (poweringOff, 
 		result.Hosts = append(result.Hosts, s.host.Name)
 	} else {
 		result.Deadline = time.Time{}
+		succeeded(s.announcement.Withdraw(), "other hosts may wait for this one when they shut down")
 	}
 	return result, failures
 }

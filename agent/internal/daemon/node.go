@@ -14,6 +14,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/power"
 	"trinas/agent/internal/sizing"
 	"trinas/agent/load"
 	"trinas/replica"
@@ -30,6 +31,7 @@ func (d *daemon) replicaOptions(limits config.Limits, portSpeed config.Size) rep
 	return replica.Options{
 		Name:               name,
 		Disk:               d.files,
+		HostShutdown:       func() (bool, bool) { return power.Announced(c.Control.Socket) },
 		StateDisk:          d.stateDisk(),
 		DataDisk:           &d.dataDisk,
 		OpenPool:           d.openPool,

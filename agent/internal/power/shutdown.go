@@ -42,7 +42,7 @@ func Register(handlers ask.Handlers, node func() (*replica.Node, error)) {
 	})
 }
 
-// AwaitOtherGuests announces the shutdown of the named node, which is this host's, and waits while guests elsewhere
+// AwaitOtherGuests announces the shutdown of the named node, which is this host's, and waits while other hosts
 // need it. It gives up at once if the agent does not answer, because such a node has no vote to keep.
 func AwaitOtherGuests(ctx context.Context, send ask.Sender, node string, limit time.Duration, say func(string)) error {
 	var failure error
@@ -51,7 +51,7 @@ func AwaitOtherGuests(ctx context.Context, send ask.Sender, node string, limit t
 		return reasons
 	})
 	if len(reasons) > 0 {
-		return fmt.Errorf("this node shuts down although %s, and they will hang: shut those nodes down sooner, or raise node.shutdown_wait in trinas.toml",
+		return fmt.Errorf("this node shuts down although %s, and guests there may hang: shut those nodes down sooner, or raise node.shutdown_wait in trinas.toml",
 			strings.Join(reasons, ", and "))
 	}
 	return failure

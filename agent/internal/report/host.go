@@ -22,7 +22,7 @@ const maxOutputBytes = 32 << 20
 // tests are not among them: they log what other programs print, and lines of guests' configurations.
 func units() []string {
 	return []string{"trinas.service", "trinas.socket", "trinas-data.service", "trinas-pve.service", "trinas-unmount.service",
-		"trinas-startup.service", "trinas-shutdown.service"}
+		"trinas-startup.service", "trinas-shutdown.service", "trinas-announce.service"}
 }
 
 // HostSources returns the files that the command reads on its own node, without the agent.

@@ -82,10 +82,12 @@ func CheckSwitch(st *Status, id volume.ID, node uint64) error {
 
 // NeedsVote reports whether a volume needs a node that is about to stop. going lists all such nodes, none of which
 // counts. A volume whose connected voters are no majority anyway gains nothing from the node.
+// A nil volume stands for the cluster group.
 func NeedsVote(st *Status, v *VolumeStatus, node uint64, going []uint64) bool {
-	connected := slices.DeleteFunc(v.voters.All(), func(id uint64) bool { return !st.nodeByID(id).Connected })
-	if !v.voters.Contains(node) || !v.voters.HasMajority(connected) {
+	t := st.tally(v, going...)
+	connected := slices.DeleteFunc(t.voters.All(), func(id uint64) bool { return !st.nodeByID(id).Connected })
+	if !t.voters.Contains(node) || !t.voters.HasMajority(connected) {
 		return false
 	}
-	return st.tally(v, going...).spare < 0
+	return t.spare < 0
 }

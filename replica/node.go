@@ -116,7 +116,13 @@ func (n *Node) HandOver(ctx context.Context) error {
 	var joined error
 	for _, g := range n.replicas.List() {
 		all.Go(func() {
-			if err := g.HandOverFor(ctx, 0, lead.NodeStops); err != nil {
+			var err error
+			if n.shutdowns.announced.Load() {
+				err = g.Retire(ctx)
+			} else {
+				err = g.HandOverFor(ctx, 0, lead.NodeStops)
+			}
+			if err != nil {
 				mu.Lock()
 				joined = errors.Join(joined, err)
 				mu.Unlock()

@@ -39,6 +39,7 @@ type witnessTracker struct {
 	links               *linkWatch
 
 	reaches NodeSet // the nodes that the witness last reported it can reach
+	retired bool    // Group.Retire was called
 	witnessState
 }
 

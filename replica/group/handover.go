@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/quorum"
@@ -55,6 +56,40 @@ func (g *Group) HandOverFor(ctx context.Context, to uint64, why lead.Reason) err
 		}
 	}
 }
+
+// Retire hands over before the host's power goes off, so that a witness can later elect either member with data.
+// This member no longer opens the witness position. It also stays, for up to an election timeout, until its successor
+// has committed the first entry of its term, which would otherwise need an open position.
+func (g *Group) Retire(ctx context.Context) error {
+	if !slices.ContainsFunc(g.Voters().All(), g.host.IsWitness) {
+		return g.HandOverFor(ctx, 0, lead.NodeStops)
+	}
+	g.post(event{call: func() { g.witnessTracker.retired = true }})
+	if err := g.HandOverFor(ctx, 0, lead.NodeStops); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.election)
+	defer cancel()
+	for {
+		committed := make(chan bool, 1)
+		g.post(event{call: func() {
+			st := g.raft.BasicStatus()
+			term, err := g.store.Term(st.GetCommit())
+			committed <- err == nil && term == st.GetTerm()
+		}})
+		select {
+		case <-time.After(retirePoll):
+		case <-ctx.Done():
+			return nil // the successor has stopped too
+		}
+		if len(committed) > 0 && <-committed {
+			return nil
+		}
+	}
+}
+
+// retirePoll is how often Retire checks the commit index.
+const retirePoll = 20 * time.Millisecond
 
 // startHandOver asks Raft to transfer leadership, unless a transfer is in progress. It returns
 // immediately when the view v ends.

@@ -63,7 +63,7 @@ func (k *witnessTracker) losesSplit(now time.Duration) bool {
 func (k *witnessTracker) mayOpenMark(now time.Duration) bool {
 	for _, id := range k.witnesses {
 		if k.members.get(id).heardWithin(k.election/2, now) {
-			return !k.losesSplit(now)
+			return !k.retired && !k.losesSplit(now)
 		}
 	}
 	return false

@@ -45,6 +45,9 @@ type machine struct {
 	node       *replica.Node           // nil while it is down
 	opt        replica.Options
 
+	// The answers of Options.HostShutdown.
+	shutdownBegun, othersFollow atomic.Bool
+
 	onZFS   bool // its later disks get SetZFSReplay too
 	trouble trouble
 	mounts  mountPoints // of its named pools
@@ -107,7 +110,8 @@ func (c *Cluster) machine() *machine {
 		Disk: m.disk.FS(), Advertise: address, SegmentBytes: 1 << 20, Log: debugLog(),
 		Clock:   func() time.Duration { return time.Since(c.start) + time.Hour },
 		Network: c.Net.attach(address), RequestJoin: c.Net.requestJoin,
-		Reach: func(context.Context, string) error { return nil },
+		HostShutdown: func() (bool, bool) { return m.shutdownBegun.Load(), m.othersFollow.Load() },
+		Reach:        func(context.Context, string) error { return nil },
 	}
 	for _, change := range c.adjust {
 		change(&m.opt)
@@ -256,6 +260,7 @@ func (c *Cluster) shutDown(id uint64, limit time.Duration) (waited time.Duration
 		time.Sleep(500 * time.Millisecond)
 	}
 	waited = time.Since(began)
+	c.nodes[id-1].shutdownBegun.Store(false)
 	c.stop(id)
 	return waited
 }

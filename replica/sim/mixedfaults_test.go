@@ -165,7 +165,9 @@ func (m *mixed) shutDown(ids ...uint64) {
 	for _, id := range ids {
 		after := m.fault.duration(fmt.Sprint("after-", id), 0, time.Second)
 		stopping.Go(func() {
-			time.Sleep(after)
+			time.Sleep(after / 2)
+			m.c.nodes[id-1].shutdownBegun.Store(true)
+			time.Sleep(after - after/2)
 			m.dying[id-1].Store(true)
 			m.c.shutDown(id, 3*time.Second)
 			m.dying[id-1].Store(false)

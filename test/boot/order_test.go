@@ -19,16 +19,22 @@ func TestOrder(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		need.Missing(t, "systemd-analyze is not installed")
 	}
-	if out := analyze(t, ""); strings.Contains(out, "ordering cycle") {
+	if out := analyze(t, "trinas", ""); strings.Contains(out, "ordering cycle") {
 		t.Error(out)
 	}
-	if out := analyze(t, "After=pve-cluster.service"); !strings.Contains(out, "ordering cycle") {
+	if out := analyze(t, "trinas", "After=pve-cluster.service"); !strings.Contains(out, "ordering cycle") {
 		t.Errorf("an agent that waits for /etc/pve is a cycle, and was not found: %s", out)
+	}
+	// A unit is ordered after another exactly if the opposite order is a cycle.
+	for addition, isCycle := range map[string]bool{"Before=pve-guests.service": true, "After=multi-user.target": false} {
+		if out := analyze(t, "trinas-announce", addition); strings.Contains(out, "ordering cycle") != isCycle {
+			t.Errorf("the announcement must stop before the guests, and not delay the boot; with %s: %s", addition, out)
+		}
 	}
 }
 
-// analyze returns what systemd says of starting everything at once. addition is a line for trinas.service.
-func analyze(t *testing.T, addition string) string {
+// analyze returns what systemd says of starting everything at once. addition is a line for the named service.
+func analyze(t *testing.T, service, addition string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for _, from := range []string{"proxmox/units", "../../systemd"} {
@@ -40,7 +46,8 @@ func analyze(t *testing.T, addition string) string {
 		// A line of /etc/fstab, as systemd's generator has it, and the storage plugin's mount.
 		"mnt-vms.mount":     "[Unit]\nBefore=remote-fs.target\n[Mount]\nWhat=127.0.0.1:/vms\nWhere=/mnt/vms\nType=nfs\n",
 		"mnt-pve-vms.mount": "[Unit]\nAfter=trinas.service\n[Mount]\nWhat=127.0.0.1:/vms\nWhere=/mnt/pve/vms\nType=nfs\n",
-		"all.target":        "[Unit]\nWants=mnt-vms.mount mnt-pve-vms.mount",
+		"multi-user.target": "[Unit]\nWants=trinas.service\n",
+		"all.target":        "[Unit]\nWants=multi-user.target mnt-vms.mount mnt-pve-vms.mount",
 	}
 	units, err := os.ReadDir(dir)
 	if err != nil {
@@ -51,10 +58,10 @@ func analyze(t *testing.T, addition string) string {
 			files["all.target"] += " " + u.Name()
 		}
 	}
-	if err := os.Mkdir(filepath.Join(dir, "trinas.service.d"), 0o755); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, service+".service.d"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	files["trinas.service.d/addition.conf"] = "[Unit]\n" + addition + "\n"
+	files[service+".service.d/addition.conf"] = "[Unit]\n" + addition + "\n"
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)

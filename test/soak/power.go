@@ -96,7 +96,7 @@ func (s *soak) loseSite(ctx context.Context, f fault) error {
 func (s *soak) shutDown(ctx context.Context, delay time.Duration) error {
 	last, ended := s.guests[0].node, make(chan error, officeNodes)
 	begin := func(n *lab.Node) error {
-		if err := s.stopGuests(ctx, n); err != nil {
+		if err := errors.Join(s.stopUnit(ctx, n, "announce-shutdown"), s.stopGuests(ctx, n)); err != nil {
 			return err
 		}
 		s.down[n] = true
@@ -145,14 +145,8 @@ func (s *soak) stopGuests(ctx context.Context, n *lab.Node) error {
 func (s *soak) stopHost(ctx context.Context, n *lab.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, guestLimit)
 	defer cancel()
-	// The command waits only while systemd is stopping, and the lab has none.
-	if err := os.WriteFile(filepath.Join(n.Dir, "systemctl"), []byte("#!/bin/sh\necho stopping\n"), 0o700); err != nil {
+	if err := s.stopUnit(ctx, n, "await-guests"); err != nil {
 		return err
-	}
-	unit := exec.CommandContext(ctx, s.binary, "await-guests", "--socket", n.Socket())
-	unit.Env = []string{"PATH=" + n.Dir}
-	if out, err := unit.CombinedOutput(); err != nil {
-		return fmt.Errorf("trinas await-guests on %s: %w: %s", n.Name, err, out)
 	}
 	n.Kill(syscall.SIGTERM)
 	err := n.Wait(ctx)
@@ -160,4 +154,17 @@ func (s *soak) stopHost(ctx context.Context, n *lab.Node) error {
 		err = errors.Join(err, d.sync())
 	}
 	return err
+}
+
+// stopUnit runs the command with which a unit stops. It acts only while systemd is stopping, and the lab has none.
+func (s *soak) stopUnit(ctx context.Context, n *lab.Node, command string) error {
+	if err := os.WriteFile(filepath.Join(n.Dir, "systemctl"), []byte("#!/bin/sh\necho stopping\n"), 0o700); err != nil {
+		return err
+	}
+	unit := exec.CommandContext(ctx, s.binary, command, "--socket", n.Socket())
+	unit.Env = []string{"PATH=" + n.Dir}
+	if out, err := unit.CombinedOutput(); err != nil {
+		return fmt.Errorf("trinas %s on %s: %w: %s", command, n.Name, err, out)
+	}
+	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"trinas/agent/internal/disarm"
+	"trinas/agent/internal/power"
 	"trinas/agent/pve"
 )
 
@@ -34,11 +35,15 @@ func TestShutdown_DespiteFailures(t *testing.T) {
 			return nil
 		}
 		s := shutdown{host: disarm.Host{Dir: pve.Dir(dir), Name: "n1", Run: run, Say: func(string) {}}, all: true, deadlineFile: dir + "/d/f"}
+		s.announcement = power.OfSite(dir + "/socket")
 		result, err := s.run(t.Context(), 2*time.Minute)
 		for _, want := range []string{"no quorum", "run trinas shutdown on n3", "n4 is offline"} {
 			if !strings.Contains(printed(err), want) {
 				t.Errorf("the error lacks %q: %v", want, err)
 			}
+		}
+		if _, err := os.Stat(string(s.announcement)); err != nil {
+			t.Errorf("the shutdown is not announced: %v", err)
 		}
 		deadline, _ := os.ReadFile(s.deadlineFile)
 		if !slices.Equal(result.Hosts, []string{"n2", "n1"}) || !slices.Equal(calls, []string{"daemon-reload", "poweroff"}) ||

@@ -45,7 +45,8 @@ run it on every host, or run it once with --all. For a single host, use "systemc
 that HA can migrate its guests.
 
 The command disarms HA. Before Proxmox VE 9.2, or if that takes too long, it replaces the policy
-"migrate" by "failover". After the boot, any host undoes exactly these changes.
+"migrate" by "failover". It always replaces "freeze". After the boot, any host undoes exactly these
+changes.
 
 It needs neither the agent nor a quorum. At the timeout, systemd kills the guests that still run on
 this host, and forces the power off. The command asks only on a terminal, and cannot be cancelled

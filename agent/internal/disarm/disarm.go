@@ -4,6 +4,9 @@
 // ordinary stop. Without it, the policy "failover" replaces "migrate", which would wait forever for a host to
 // migrate to. Unlike "freeze", both let HA recover the guests of a host that does not boot again.
 //
+// The policy "freeze" is always replaced. With it, a disarmed LRM opens its watchdog again at the shutdown, and waits
+// forever for the disarmed CRM to freeze its guests.
+//
 // There is no lock, which a dead host would keep. Each host records its own changes before it makes them
 // (pve.Shutdown), and any host undoes them all. Both sides repeat their step until HA agrees.
 //
@@ -23,6 +26,7 @@ import (
 const (
 	ourMode, ourPolicy = "ignore", "failover"
 	blockingPolicy     = "migrate"
+	freezingPolicy     = "freeze"
 	commandTimeout     = 15 * time.Second
 )
 

@@ -146,10 +146,11 @@ func (s *site) suspend(name string, others ...string) (Outcome, error) {
 	return s.host(name).Suspend(ctx, others, time.Now().Add(testDeadline))
 }
 
-// expectGuestsStop fails if HA would keep its guests running at a shutdown now.
+// expectGuestsStop fails if HA would keep its guests running at a shutdown now, or wait to freeze them.
 func (s *site) expectGuestsStop() {
 	s.change(func() {
-		if disarmed := s.mode == ourMode && s.state == "disarmed"; !disarmed && (s.mode == "freeze" || s.policyInHand == blockingPolicy) {
+		if disarmed := s.mode == ourMode && s.state == "disarmed"; s.policyInHand == "freeze" ||
+			!disarmed && (s.mode == "freeze" || s.policyInHand == blockingPolicy) {
 			s.t.Errorf("HA blocks the shutdown: mode %q (%s), policy %s", s.mode, s.state, s.policyInHand)
 		}
 	})

@@ -58,6 +58,7 @@ type suspension struct {
 	others       []string
 	cannotDisarm bool
 	policySeen   time.Time // since when the policy has let guests stop
+	freezeSeen   time.Time // when the policy was last "freeze"
 }
 
 func (s *suspension) await(ctx context.Context) (Outcome, error) {
@@ -91,26 +92,34 @@ func (s *suspension) step(ctx context.Context) (Outcome, error) {
 	if err != nil {
 		return Unknown, err
 	}
+	if now.policy == freezingPolicy {
+		s.freezeSeen, s.policySeen = time.Now(), time.Time{}
+		return Unknown, s.replacePolicy(ctx, now.policy)
+	}
 	if now.policy == blockingPolicy {
 		s.policySeen = time.Time{}
 	} else if s.policySeen.IsZero() {
 		s.policySeen = time.Now()
 	}
 	switch d := now.status.Disarm; {
-	case now.mode == ourMode && d != nil && d.Mode == ourMode && d.State == "disarmed":
+	case now.mode == ourMode && d != nil && d.Mode == ourMode && d.State == "disarmed" && time.Since(s.freezeSeen) >= settleTime:
 		return Disarmed, nil
 	case !s.cannotDisarm && time.Since(s.record.Began) < disarmTimeout:
 		return Unknown, s.disarm(ctx, now.mode)
 	case now.policy == blockingPolicy:
-		s.record.PolicyBefore = now.policy
-		if err := s.save(); err != nil {
-			return Unknown, err
-		}
-		return Unknown, s.setPolicy(ctx, ourPolicy)
+		return Unknown, s.replacePolicy(ctx, now.policy)
 	case time.Since(s.policySeen) >= settleTime:
 		return Stops, nil
 	}
 	return Unknown, nil
+}
+
+func (s *suspension) replacePolicy(ctx context.Context, policy string) error {
+	s.record.PolicyBefore = policy
+	if err := s.save(); err != nil {
+		return err
+	}
+	return s.setPolicy(ctx, ourPolicy)
 }
 
 // disarm also replaces an admin's mode "freeze", in which nothing would stop HA's guests.

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"trinas/agent/drill"
 	"trinas/agent/mounts"
 	"trinas/nfsgw/nfs3"
@@ -51,19 +53,22 @@ const MachineDataDir = "/srv/trinas"
 
 // bootScript starts a machine in a mount namespace of its own, so that no mount outlives it. The
 // data directory is a file system of its own, which Freeze can stop. Arguments: name, folder,
-// tree, network namespace, folder to show inside under the same path.
+// tree, network namespace, folder to show inside under the same path, and the host's uptime in
+// seconds. That is subtracted from the machine's, so that programs can tell when it has booted.
 const bootScript = `set -eu
-name=$1 dir=$2 tree=$3 net=$4 shown=$5
+name=$1 dir=$2 tree=$3 net=$4 shown=$5 uptime=$6
 umount -R /sys/fs/cgroup 2>/dev/null || true
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mkdir -p /sys/fs/cgroup/$net
 echo $$ >/sys/fs/cgroup/$net/cgroup.procs
 mount -t overlay overlay -o lowerdir=$tree,upperdir=$dir/upper,workdir=$dir/work $dir/root
 mount -o loop $dir/data.ext4 $dir/data
-exec systemd-nspawn --boot --quiet --register=no --keep-unit --console=pipe --machine=$name \
+mkdir -p $dir/../shared
+exec unshare --time --boottime=-$uptime \
+    systemd-nspawn --boot --quiet --register=no --keep-unit --console=pipe --machine=$name \
     --capability=CAP_SYS_RESOURCE \
     --directory=$dir/root --network-namespace-path=/run/netns/$net \
-    --bind=/dev/fuse --bind=$dir/data:` + MachineDataDir + ` --bind-ro=$shown`
+    --bind=/dev/fuse --bind=$dir/data:` + MachineDataDir + ` --bind-ro=$shown --bind=$(dirname $dir)/shared:/shared`
 
 // OpenMachines boots machines of these names from the file tree, in which nothing is changed. dir is
 // as Options.Dir; the folder shown is seen, read-only, under the same path in every machine.
@@ -138,20 +143,30 @@ func (ms *Machines) PowerOff(ctx context.Context, machines ...*Machine) error {
 			return err
 		}
 	}
-	late := time.After(shutdownTimeout)
+	ctx, cancel := context.WithTimeout(ctx, shutdownTimeout)
+	defer cancel()
 	for _, m := range machines {
-		select {
-		case <-m.done:
-		case <-late:
-			return fmt.Errorf("machine %s: no end of its shutdown; see %s/console", m.Name, m.dir)
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := ms.AwaitOff(ctx, m); err != nil {
+			return err
 		}
-		m.leader = 0
-		removeControlGroup(m.NS) // one with groups inside takes no process
 	}
 	return nil
 }
+
+// AwaitOff waits until a machine has powered itself off.
+func (ms *Machines) AwaitOff(ctx context.Context, m *Machine) error {
+	select {
+	case <-m.done:
+	case <-ctx.Done():
+		return fmt.Errorf("machine %s: no end of its shutdown: %w; see %s/console", m.Name, ctx.Err(), m.dir)
+	}
+	m.leader = 0
+	removeControlGroup(m.NS) // one with groups inside takes no process
+	return nil
+}
+
+// Shared is the directory that all machines can write as /shared.
+func (ms *Machines) Shared() string { return filepath.Join(ms.Dir, "shared") }
 
 // PowerOn starts a machine that is off. It returns once commands can be run on it.
 func (ms *Machines) PowerOn(ctx context.Context, m *Machine) error {
@@ -196,8 +211,12 @@ func (m *Machine) start(ctx context.Context, tree, shown string) error {
 		return fmt.Errorf("machine %s: %w", m.Name, err)
 	}
 	defer console.Close()
+	var uptime unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &uptime); err != nil {
+		return fmt.Errorf("read the uptime: %w", err)
+	}
 	m.cmd = exec.CommandContext(context.WithoutCancel(ctx), "unshare", "--mount", "--propagation", "private",
-		"sh", "-c", bootScript, "sh", m.Name, m.dir, tree, m.NS, shown)
+		"sh", "-c", bootScript, "sh", m.Name, m.dir, tree, m.NS, shown, fmt.Sprint(uptime.Sec))
 	m.cmd.Stdout, m.cmd.Stderr = console, console
 	detach(m.cmd)
 	if err := m.cmd.Start(); err != nil {

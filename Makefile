@@ -86,7 +86,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-site boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -370,10 +370,13 @@ boot: build/boot deb ## apt install, set-up, upgrade, removal on three booted De
 	packaging/deb.sh $(filter-out $(ARCH),amd64 arm64) # the other machine's is built, and no more
 	packaging/deb.sh $(ARCH) $(VERSION)+boot1
 	build/boot -older build/deb/trinas_$(VERSION)_$(ARCH).deb -newer build/deb/trinas_$(VERSION)+boot1_$(ARCH).deb $(BOOT_FLAGS)
-	$(if $(BOOT_FLAGS),,$(MAKE) boot-power boot-previous boot-from-root)
+	$(if $(BOOT_FLAGS),,$(MAKE) boot-power boot-site boot-previous boot-from-root)
 
 boot-power: build/boot
 	build/boot -older build/deb/trinas_$(VERSION)_$(ARCH).deb -newer build/deb/trinas_$(VERSION)+boot1_$(ARCH).deb -parts set-up,power
+
+boot-site: build/boot
+	build/boot -older build/deb/trinas_$(VERSION)_$(ARCH).deb -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts site
 
 # The commit of release 0.6.0 is still UNRELEASED in its changelog. Without git, its package has this name.
 PREVIOUS_RELEASE_DEB = build/6617545f/build/deb/trinas_0.6.0~dev_$(ARCH).deb

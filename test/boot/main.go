@@ -57,11 +57,15 @@ func run(ctx context.Context, dir, older, newer, parts string, keep bool) error 
 	if err != nil {
 		return err
 	}
-	tree, err := makeTree(ctx, filepath.Join(build, "boot-tree"), "systemd-sysv")
-	if err != nil {
-		return err
+	var tree, image string
+	if parts == sitePart {
+		tree, err = makeTree(ctx, filepath.Join(build, "boot-site-tree"), sitePackages, "--customize-hook="+siteHook)
+	} else {
+		tree, err = makeTree(ctx, filepath.Join(build, "boot-tree"), "systemd-sysv")
 	}
-	image, err := makeImage(ctx, build)
+	if err == nil && (parts == "" || strings.Contains(parts, "mount") || strings.Contains(parts, "shutdown")) {
+		image, err = makeImage(ctx, build)
+	}
 	if err != nil {
 		return err
 	}
@@ -81,7 +85,7 @@ func run(ctx context.Context, dir, older, newer, parts string, keep bool) error 
 	report("four Debian systems are up", time.Since(began), 0)
 	t := &trial{repo: repo, machines: machines, nodes: machines.List[:3], spare: machines.List[3], image: image, parts: parts}
 	err = t.run(ctx)
-	if err != nil || keep {
+	if (err != nil || keep) && parts != sitePart { // its machines are off, and have their journals on disk
 		t.saveJournals()
 	}
 	err = errors.Join(err, machines.Close())
@@ -106,8 +110,8 @@ func report(what string, took, goal time.Duration) {
 }
 
 // makeTree makes the file tree of a small Debian system with these packages (commas between), unless an earlier run
-// has.
-func makeTree(ctx context.Context, tree, packages string) (string, error) {
+// has. The options are for mmdebstrap.
+func makeTree(ctx context.Context, tree, packages string, options ...string) (string, error) {
 	if _, err := os.Stat(tree); err == nil {
 		return tree, nil
 	}
@@ -116,8 +120,8 @@ func makeTree(ctx context.Context, tree, packages string) (string, error) {
 	if err := os.RemoveAll(making); err != nil {
 		return "", err
 	}
-	cmd := exec.CommandContext(ctx, "mmdebstrap", "--quiet", "--variant=minbase", "--include="+packages,
-		"--customize-hook=rm -f $1/etc/apt/sources.list", "bookworm", making)
+	cmd := exec.CommandContext(ctx, "mmdebstrap", append(options, "--quiet", "--variant=minbase", "--include="+packages,
+		"--customize-hook=rm -f $1/etc/apt/sources.list", "bookworm", making)...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("mmdebstrap: %w: %s", err, out)
 	}

@@ -40,9 +40,9 @@ func (t *trial) run(ctx context.Context) error {
 		{"hanging disk", t.hang}, {"hanging agent", t.standStill}, {"hanging /etc/pve", t.hangProxmox}, {"reboot", t.reboot}, {"pools", t.pools}, {"data", t.data}, {"full disk", t.full},
 		{"HA", t.ha}, {"mount", t.mount}, {"shutdown", t.shutdown}, {"purge", t.purge}, {"downgrade", t.downgrade}, {"join", t.join},
 		{"dead disk", t.deadDisk}, {fromRootPart, t.fromRoot}, {nextStartFromRootPart, t.nextStartFromRoot},
-		{previousReleasePart, t.previousRelease}, {powerPart, t.power},
+		{previousReleasePart, t.previousRelease}, {powerPart, t.power}, {sitePart, t.site},
 	} {
-		hasOwnRun := slices.Contains([]string{fromRootPart, nextStartFromRootPart, previousReleasePart, powerPart}, part.name)
+		hasOwnRun := slices.Contains([]string{fromRootPart, nextStartFromRootPart, previousReleasePart, powerPart, sitePart}, part.name)
 		if (t.parts != "" || hasOwnRun) && !slices.Contains(strings.Split(t.parts, ","), part.name) {
 			continue
 		}

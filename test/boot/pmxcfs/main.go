@@ -1,5 +1,6 @@
 // Command pmxcfs stands in for Proxmox's cluster file system: a mount by FUSE at /etc/pve of a folder that outlives it, and the
-// socket that Proxmox's commands ask (PVE::IPCC, by libqb). Each machine has one of its own.
+// socket that Proxmox's commands ask (PVE::IPCC, by libqb). Machines may share that folder. It is read-only while its
+// file .members shows no quorum.
 //
 // As the real one it can hang in two ways: stopped (SIGSTOP) it takes no requests; after SIGUSR1 it takes them and answers none, so
 // that whoever waits for one cannot even be killed, until it ends itself.
@@ -50,7 +51,7 @@ func run() error {
 	if err := os.MkdirAll(mountPoint, 0o755); err != nil {
 		return err
 	}
-	root, err := fs.NewLoopbackRoot(folder)
+	root, err := fs.NewLoopbackRoot(folder + "/") // it may be a link
 	if err != nil {
 		return err
 	}
@@ -96,6 +97,9 @@ func (f *files) take() {
 
 func (f *files) Lookup(cancel <-chan struct{}, header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	f.take()
+	if name == ".members" {
+		name = membersFile()
+	}
 	return f.RawFileSystem.Lookup(cancel, header, name, out)
 }
 
@@ -109,7 +113,7 @@ func (f *files) StatFs(cancel <-chan struct{}, input *fuse.InHeader, out *fuse.S
 	return f.RawFileSystem.StatFs(cancel, input, out)
 }
 
-// answer says to root that there is quorum. The messages go through a file in /dev/shm that the server makes.
+// answer says to root whether there is a quorum. The messages go through a file in /dev/shm that the server makes.
 func answer(socket net.Listener) {
 	for {
 		conn, err := socket.Accept()
@@ -151,7 +155,7 @@ func converse(conn *net.UnixConn) error {
 		return err
 	}
 	answer := "no"
-	if string(message) == "quorum?\n" {
+	if string(message) == "quorum?\n" && quorate() {
 		answer = "yes"
 	}
 	_, err = fmt.Fprintln(conn, answer)

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"time"
+)
+
+const (
+	round = 10 * time.Second
+	// fenceRounds is how long a host is offline before it is fenced. The real HA waits for 6 to 12 rounds.
+	fenceRounds = 2
+	// staleLock keeps all CRMs waiting, as the lock of a dead master does for two minutes. The test decides for how long.
+	staleLock = sharedDir + "stale-lock"
+)
+
+// status is ha/manager_status.
+type status struct {
+	Master   host                `json:"master_node"`
+	Nodes    map[host]string     `json:"node_status"`
+	Services map[string]*service `json:"service_status"`
+	Disarm   *disarming          `json:"disarm,omitempty"`
+}
+
+type service struct {
+	Node   host   `json:"node"`
+	State  string `json:"state"` // started, freeze, migrate or fence
+	Target host   `json:"target,omitempty"`
+}
+
+type disarming struct {
+	Mode  string `json:"mode"`
+	State string `json:"state"`
+}
+
+func readStatus() status { return readJSON[status](pveDir + "ha/manager_status") }
+
+func (h host) crm(ctx context.Context) error {
+	for pause(ctx, time.Second) {
+		if !quorate() || exists(staleLock) {
+			continue
+		}
+		master, err := lock(sharedDir + "manager")
+		if err != nil {
+			continue
+		}
+		// A signal does not shorten a round.
+		for offlineRounds := map[host]int{}; ctx.Err() == nil && quorate(); time.Sleep(round) {
+			warn(h.manage(offlineRounds))
+		}
+		crmWatchdog.close()
+		warn(master.Close())
+	}
+	return nil
+}
+
+// manage is one round of the master.
+func (h host) manage(offlineRounds map[host]int) error {
+	s := readStatus()
+	s.Master, s.Nodes = h, map[host]string{}
+	var target host
+	allDisarmed := true
+	for _, n := range hosts() {
+		switch mode := n.lrmMode(); {
+		case !n.online():
+			s.Nodes[n] = "unknown"
+			offlineRounds[n]++
+		case mode == "maintenance":
+			s.Nodes[n], offlineRounds[n] = mode, 0
+		default:
+			s.Nodes[n], offlineRounds[n], target = "online", 0, n
+			allDisarmed = allDisarmed && mode == "disarm"
+		}
+	}
+	err := h.takeCommands(&s)
+	for sid, v := range s.Services {
+		if v.State == "migrate" || v.State == "fence" {
+			allDisarmed = false // these end first
+		} else if s.Disarm != nil {
+			if s.Disarm.Mode == "freeze" {
+				v.State = "freeze"
+			}
+			continue
+		}
+		err = errors.Join(err, v.advance(guestOf(sid), target, offlineRounds[v.Node] >= fenceRounds))
+	}
+	if s.Disarm != nil && (allDisarmed || s.Disarm.State == "disarmed") {
+		s.Disarm.State = "disarmed"
+		crmWatchdog.close()
+	} else {
+		crmWatchdog.update()
+	}
+	return errors.Join(err, h.replaceJSON(pveMount+"ha/manager_status", s))
+}
+
+// takeCommands empties the queue, under the lock that ha-manager takes.
+func (h host) takeCommands(s *status) error {
+	const queue, queueLock = pveMount + "ha/crm_commands", pveDir + "priv/lock/domain-ha"
+	for try := 0; os.Mkdir(queueLock, 0o700) != nil; try++ {
+		if try == 10 {
+			return errors.New("the queue of commands stays locked")
+		}
+		time.Sleep(time.Second)
+	}
+	defer os.Remove(queueLock)
+	for line := range strings.Lines(read(queue)) {
+		line = strings.TrimSpace(line)
+		h.event("CRM got %s", line)
+		if mode, ok := strings.CutPrefix(line, "disarm-ha "); ok && s.Disarm == nil {
+			s.Disarm = &disarming{mode, "disarming"}
+		} else if line == "arm-ha" {
+			s.Disarm = nil
+		}
+	}
+	return h.replace(queue, "")
+}
+
+// advance takes a service to its next state. target is a host that can take it, or "".
+func (v *service) advance(g guest, target host, hostIsDead bool) error {
+	switch mode := v.Node.lrmMode(); {
+	case v.State == "freeze": // without a time limit
+		if mode == "active" {
+			v.State = "started"
+		}
+	case v.State == "fence":
+		if target != "" {
+			*v = service{Node: target, State: "started"}
+			return g.move(target)
+		}
+	case hostIsDead:
+		v.State = "fence"
+	case v.State == "migrate":
+		if g.config().Node == string(v.Target) {
+			*v = service{Node: v.Target, State: "started"}
+		}
+	case mode == "restart":
+		v.State = "freeze"
+	case mode == "maintenance" && target != "":
+		v.State, v.Target = "migrate", target
+	}
+	return nil
+}

@@ -60,10 +60,10 @@ var dataDisk = regexp.MustCompile(`^(ide|sata|scsi|virtio)[0-9]+$`)
 func judgeGuestDisk(g pve.GuestConfig, d pve.ConfigDisk, st pve.Storage) []Finding {
 	disk, entry := fmt.Sprintf("disk %s of VM %d", d.Key, g.VMID), g.Value(d.Key)
 	switch {
-	case strings.HasSuffix(d.Volname, ".qcow2") && st.Formats != "all":
+	case d.Format() == "qcow2" && st.Formats != "all":
 		return []Finding{guestsCheck.warning(disk+" is qcow2, which has no NBD, no instant snapshots and no discard",
 			fmt.Sprintf("on %s, once the VM has no snapshots: qm disk move %d %s %s --format raw --delete", g.Node, g.VMID, d.Key, st.ID))}
-	case strings.HasSuffix(d.Volname, ".raw") && !strings.Contains(entry, ",discard="):
+	case d.Format() == "raw" && !strings.Contains(entry, ",discard="):
 		quoted := "'" + strings.ReplaceAll(text.Line(entry)+",discard=on", "'", `'\''`) + "'"
 		return []Finding{guestsCheck.warning(disk+" has no discard, so space that the guest frees is never reclaimed",
 			fmt.Sprintf("on %s: qm set %d --%s %s (or discard=ignore, to keep it so)", g.Node, g.VMID, d.Key, quoted))}

@@ -17,7 +17,7 @@ type Storage struct {
 	ID     string
 	Volume string   // the trinas volume
 	Nodes  []string // the only nodes that may use it; empty means all
-	// Formats is the option trinas-formats: "raw", "all", or "" if it is not set.
+	// Formats is the option trinas-formats: "raw", "all", or "" if it is not set. trinas-mode block implies "raw".
 	Formats string
 }
 
@@ -30,7 +30,11 @@ func (d Dir) Storages() ([]Storage, error) {
 	var out []Storage
 	for _, s := range parseSections(raw) {
 		if s.kind == "trinas" && !s.on("disable") {
-			out = append(out, Storage{ID: s.id, Volume: cmp.Or(s.values["trinas-volume"], s.id), Nodes: list(s.values["nodes"]), Formats: s.values["trinas-formats"]})
+			formats := s.values["trinas-formats"]
+			if s.values["trinas-mode"] == blockMode {
+				formats = cmp.Or(formats, "raw")
+			}
+			out = append(out, Storage{ID: s.id, Volume: cmp.Or(s.values["trinas-volume"], s.id), Nodes: list(s.values["nodes"]), Formats: formats})
 		}
 	}
 	return out, nil

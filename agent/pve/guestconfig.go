@@ -197,6 +197,12 @@ func (d ConfigDisk) Unused() bool { return strings.HasPrefix(d.Key, "unused") }
 // CloudInit reports whether it is the drive that Proxmox generates at each start.
 func (d ConfigDisk) CloudInit() bool { return strings.Contains(d.Volname, "-cloudinit") }
 
+// Format returns the format of a disk on a storage of trinas, such as "raw" or "qcow2".
+func (d ConfigDisk) Format() string {
+	file, _ := Layout{}.Path(d.Volname)
+	return strings.TrimPrefix(path.Ext(file), ".")
+}
+
 func isFalse(value string) bool { return slices.Contains([]string{"0", "no", "off", "false"}, value) }
 
 // tags returns the guest's tags in lower case, because Proxmox ignores their case by default.

@@ -66,6 +66,12 @@ func completeVolumeID(ctx context.Context, client *control.Client, prefix string
 		dir, _ := layout.Path(typed)
 		return namesIn(ctx, client, layout.Volume, dir, storage+":"+typed)
 	}
+	if file, isDisk := layout.Path(name + "*"); isDisk { // a block name, at least up to its guest's number
+		for _, each := range namesIn(ctx, client, layout.Volume, path.Dir(file), path.Dir(file)+"/") {
+			found = append(found, layout.VolumeID(each, ""))
+		}
+		return found
+	}
 	for _, guest := range namesIn(ctx, client, layout.Volume, layout.Dir("images"), "") {
 		if _, err := strconv.Atoi(strings.TrimSuffix(guest, "/")); err == nil {
 			found = append(found, storage+":"+guest)

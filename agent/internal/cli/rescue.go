@@ -268,7 +268,7 @@ func locate(s *rescue.Store, arg string) (*rescue.Volume, string, error) {
 	name, path, _ := strings.Cut(strings.Trim(arg, "/"), "/")
 	if strings.Contains(name, ":") {
 		name, path, _ = strings.Cut(arg, ":")
-		path, _ = pve.Layout{}.Path(path)
+		path = typedPath(pve.Layout{}, path)
 	}
 	v, err := s.Volume(name)
 	return v, string(text.ParseName(path)), err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -89,7 +90,7 @@ func (p pathArgs) resolve(ctx context.Context, client *control.Client, args []st
 		if layout.Volume != args[0] {
 			return nil, fmt.Errorf("%s is in volume %s, not in %s: give images of one volume", args[i], layout.Volume, args[0])
 		}
-		args[i], _ = layout.Path(withGuestFolder(string(text.ParseName(name))))
+		args[i] = typedPath(layout, string(text.ParseName(name)))
 	}
 	return args, nil
 }
@@ -97,15 +98,14 @@ func (p pathArgs) resolve(ctx context.Context, client *control.Client, args []st
 // mountRoot is where Proxmox mounts its storages.
 const mountRoot = "/mnt/pve/"
 
-// bareDiskName matches the name that a disk has on block storage, where no folder precedes it.
-var bareDiskName = regexp.MustCompile(`^(?:vm|base)-([0-9]+)-[^/]+$`)
-
-// withGuestFolder puts the guest's folder before such a name. Proxmox finds a disk only there.
-func withGuestFolder(volname string) string {
-	if m := bareDiskName.FindStringSubmatch(volname); m != nil {
-		return m[1] + "/" + volname
+// typedPath is Layout.Path for what an admin types. That may also be the bare name of a disk's file.
+func typedPath(layout pve.Layout, volname string) string {
+	file, _ := layout.Path(volname)
+	if slices.Contains([]string{".raw", ".qcow2", ".vmdk", ".img"}, path.Ext(volname)) {
+		dir, _ := path.Split(file)
+		return dir + path.Base(volname)
 	}
-	return volname
+	return file
 }
 
 // layoutOf finds a Proxmox storage. If there is none of that ID, the ID is taken as a volume's name.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -168,7 +167,7 @@ func (f *configFilter) filterDisk(d pve.ConfigDisk, value string) string {
 	}
 	// Proxmox takes the format from the file's name.
 	options := slices.DeleteFunc(strings.Split(value, ","), func(option string) bool {
-		return slices.Contains([]string{d.Source, "file=" + d.Source, "volume=" + d.Source, "format=" + strings.TrimPrefix(path.Ext(local), ".")}, option)
+		return slices.Contains([]string{d.Source, "file=" + d.Source, "volume=" + d.Source, "format=" + d.Format()}, option)
 	})
 	options = f.keepOptions(d.Key, options, guestformat.IsDiskOption, "the disk has the default instead")
 	if strings.HasPrefix(d.Key, "mp") && !slices.ContainsFunc(options, func(option string) bool { return strings.HasPrefix(option, "mp=") }) {

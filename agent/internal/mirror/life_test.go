@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path"
@@ -57,7 +56,7 @@ var lifeActions = []struct {
 	{"move a disk", 5, onDisk((*life).moveDisk)}, {"reassign", 6, onDisk((*life).reassign)}, {"resize", 2, onDisk((*life).resize)},
 	{"tag", 5, onDisk((*life).tag)}, {"snapshot", 4, (*life).snapshot}, {"template", 3, (*life).makeTemplate},
 	{"destroy", 6, (*life).destroyGuest}, {"point", 12, (*life).takePoint}, {"restore", 14, (*life).restoreAny},
-	{"take over", 1, (*life).takeOver},
+	{"take over", 1, (*life).takeOver}, {"change the modes", 2, (*life).changeModes},
 }
 
 // Goal: whatever happens to a guest, a restore that succeeds returns the configuration and the bytes of its moment.
@@ -69,7 +68,7 @@ func TestSim_GuestLives(t *testing.T) {
 	seeds.Each(t, 1, 3, func(t *testing.T, seed uint64) {
 		defer runtime.GC() // a group's sync.Pool keeps its whole cluster alive for two collections
 		simulateAlone(t, layout{seed: seed, officeNodes: 1, farNodes: 1, bytesPerSecond: fastLink, proxmox: true}, func(w *world) {
-			l := &life{lifeSite: newLifeSite(w.office), far: newLifeSite(w.far), random: rand.New(rand.NewPCG(seed, 89)),
+			l := &life{lifeSite: newLifeSite(w.office, seed), far: newLifeSite(w.far, seed/4+2), random: rand.New(rand.NewPCG(seed, 89)),
 				points: map[int][]knownPoint{}, usual: map[int]moment{}}
 			l.stopRounds = l.runRounds()
 			defer func() { l.stopRounds() }()
@@ -210,7 +209,7 @@ func (s *lifeSite) command(req *control.RestoreRequest) (done control.Restored, 
 			req.Partial = true
 		case advises("--allow") && allowed == nil:
 			for _, m := range allowFlag.FindAllStringSubmatch(err.Error(), -1) {
-				disks := pve.GuestConfig{Text: []byte(m[1])}.Disks()
+				disks := pve.GuestConfig{Text: []byte(withDirectories(m[1]))}.Disks()
 				if len(disks) == 0 || strconv.Itoa(ownerOf(disks[0].Source)) == req.Guest {
 					s.t.Fatalf("a harmless line needs a confirmation: %v", err)
 				}
@@ -260,7 +259,7 @@ func (l *life) includeSharedDisks(first control.Restored, want moment) {
 	l.must(err)
 	c := restoreCheck{l.lifeSite, vmid, req, done, "", want, before, l.now()}
 	for _, d := range want.attached(vmid) {
-		wasSpared := strings.Contains(strings.Join(first.Notes, " "), d.Key+" ("+d.Source+") is not rolled back")
+		wasSpared := strings.Contains(strings.Join(first.Notes, " "), d.Key+" ("+l.listed(d.Source)+") is not rolled back")
 		if wasSpared && len(done.Missing) == 0 && c.after.at(vmid, d.Key) != want.at(vmid, d.Key) {
 			c.fail("--shared-disks has not restored %s", d.Key)
 		}
@@ -388,113 +387,6 @@ func (l *life) checkSpaceReturns(expire func()) {
 		}
 		if space, err := v.Space(ctx); err != nil || space.TotalBytes-space.FreeBytes > want {
 			l.t.Errorf("volume %s uses %d bytes, want %d (%v)", v.Name, space.TotalBytes-space.FreeBytes, want, err)
-		}
-	}
-}
-
-// restoreCheck judges one command.
-type restoreCheck struct {
-	*lifeSite
-	vmid                int
-	req                 control.RestoreRequest
-	done                control.Restored
-	trouble             string
-	want, before, after moment
-}
-
-func (c restoreCheck) fail(format string, args ...any) {
-	c.t.Helper()
-	target, _ := strconv.Atoi(c.done.Guest)
-	c.t.Fatalf("%s\nguest %d from %q (%s) as %q, trouble %q, replace %t: %v %q\nwanted %s\nbefore %s\nafter  %s", fmt.Sprintf(format, args...),
-		c.vmid, c.req.From, c.done.From, c.req.As, c.trouble, c.req.Replace, c.done.Disks, c.done.Notes,
-		c.want.describe(c.vmid), c.before.describe(c.vmid), c.after.describe(target))
-}
-
-func (c restoreCheck) refused(err error) {
-	if !reflect.DeepEqual(c.before, c.after) {
-		c.fail("a refusal has changed something: %v", err)
-	}
-	systemIsAway := c.trouble == "down" && slices.ContainsFunc(c.want.attached(c.vmid), func(d pve.ConfigDisk) bool { return d.Storage == "bulk" }) &&
-		!slices.ContainsFunc(c.want.attached(c.vmid), func(d pve.ConfigDisk) bool { return isSystem(d) && d.Storage == "vms" })
-	if c.trouble != "full" && !systemIsAway && !finalRefusal.MatchString(err.Error()) {
-		c.fail("it is refused: %v", err)
-	}
-}
-
-func (c restoreCheck) succeeded() {
-	target, _ := strconv.Atoi(c.done.Guest)
-	now := c.after.configs[target]
-	if now.Value("memory") != c.want.configs[c.vmid].Value("memory") || now.Value("lock") != "" {
-		c.fail("it has another configuration")
-	}
-	c.checkRestoredDisks(target)
-	c.checkOtherDisks(target)
-	for _, d := range now.Disks() {
-		if c.after.at(target, d.Key) == "" {
-			c.fail("%s does not exist", d.Key)
-		}
-	}
-	for name, section := range snapshotsIn(now) {
-		for _, d := range section.Disks() {
-			v, file := c.locate(d.Source)
-			f := c.attr(v, file)
-			_, err := v.Do(c.t.Context(), volume.Op{Kind: volume.ReadSnapshot, File: f.File, Gen: f.Gen, Name: name, Count: 1})
-			if f.File == 0 || err != nil && path.Ext(file) == ".raw" {
-				c.fail("its snapshot %s has no data of %s", name, d.Key)
-			}
-		}
-	}
-}
-
-func (c restoreCheck) checkRestoredDisks(target int) {
-	inPlace := c.req.As == "" && c.req.Mirror == ""
-	spared := map[string]bool{} // keys and disks
-	for _, d := range c.before.attached(target) {
-		had := c.before.at(target, d.Key)
-		if d.Excluded && !c.done.ReplacesOther {
-			spared[d.Key], spared[diskOf(had)] = true, true
-			if c.after.at(target, d.Key) != had || !strings.Contains(c.after.configs[target].Value("tags"), d.Key) {
-				c.fail("the excluded disk %s has not stayed", d.Key)
-			}
-		}
-	}
-	for source, had := range c.before.disks {
-		spared[diskOf(had)] = spared[diskOf(had)] || inPlace && c.before.isShared(c.vmid, source) && ownerOf(source) == c.vmid
-	}
-	for _, d := range c.want.attached(c.vmid) {
-		want, got := c.want.at(c.vmid, d.Key), c.after.at(target, d.Key)
-		isShared := c.want.isShared(c.vmid, d.Source) && strings.HasSuffix(c.done.From, "-undo") || ownerOf(d.Source) != c.vmid && c.req.Mirror == ""
-		isMissing := slices.ContainsFunc(c.done.Missing, func(m string) bool { return strings.HasPrefix(m, d.Key+" ") })
-		_, base, _ := strings.Cut(want, " on ")
-		switch {
-		case got == want, spared[d.Key]:
-		case d.Excluded || isShared || spared[diskOf(want)]:
-			if got != "" && diskOf(got) != diskOf(want) && c.trouble != "down" {
-				c.fail("%s is another disk", d.Key)
-			}
-		case isMissing && got == "" && c.trouble == "down" && d.Storage == "bulk":
-		case isMissing && got == "" && base != "" && c.before.disks[path.Dir(path.Dir(d.Source))] != base:
-		default:
-			c.fail("%s has %q, want %q", d.Key, got, want)
-		}
-	}
-}
-
-func (c restoreCheck) checkOtherDisks(target int) {
-	for source, had := range c.before.disks {
-		isRestored := slices.ContainsFunc(c.want.configs[c.vmid].Disks(), func(d pve.ConfigDisk) bool { return diskOf(c.want.at(c.vmid, d.Key)) == diskOf(had) })
-		if c.after.disks[source] != had && (c.before.isShared(target, source) || !isRestored && !c.done.ReplacesOther) {
-			c.fail("%s had %q, and has %q", source, had, c.after.disks[source])
-		}
-	}
-	for source := range c.after.disks {
-		if ownerOf(source) == target && !c.after.names(target, source) && c.req.Mirror == "" {
-			c.fail("its configuration does not name %s", source)
-		}
-	}
-	for vmid, was := range c.before.configs {
-		if vmid != target && !reflect.DeepEqual(was, c.after.configs[vmid]) {
-			c.fail("guest %d has changed", vmid)
 		}
 	}
 }

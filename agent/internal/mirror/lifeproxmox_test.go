@@ -13,7 +13,7 @@ import (
 // This file has what Proxmox does to a guest in TestSim_GuestLives. A step returns false if Proxmox would refuse it.
 
 // persistentVolume belongs to no guest, as in Kubernetes.
-const persistentVolume = "vms:9999/vm-9999-pvc-1.raw"
+const persistentVolume = "vms:9999/vm-9999-pvc-1.a.raw"
 
 func oneOf[T any](l *life, list ...T) T { return list[l.random.IntN(len(list))] }
 
@@ -82,6 +82,12 @@ func (l *life) create() bool {
 		l.set(&l.guest, "scsi0", l.newDisk("vms", oneOf(l, ".raw", ".qcow2"), ""))
 	}
 	delete(l.usual, l.guest.VMID)
+	return true
+}
+
+// changeModes adds a site's storages again. Its guests and points keep IDs that may no longer be listed.
+func (l *life) changeModes() bool {
+	oneOf(l, l.lifeSite, l.far).setModes(l.random.Uint64())
 	return true
 }
 
@@ -206,7 +212,7 @@ func (l *life) snapshot() bool {
 			}
 		}
 	}
-	l.must(l.proxmox.WriteGuest(l.guest))
+	l.writeGuest(l.guest)
 	return true
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,17 +25,51 @@ import (
 type lifeSite struct {
 	*site
 	volumes map[string]store.Volume
+	isBlock map[string]bool // by storage
 }
 
-func newLifeSite(s *site) *lifeSite {
+func newLifeSite(s *site, modes uint64) *lifeSite {
 	s.AddPool(1, "hdd")
 	_, err := s.Node(1).CreateVolumeIn(s.t.Context(), "bulk", 0, "hdd")
 	s.must(err)
 	s.must(s.Node(1).SetTrash(s.t.Context(), "bulk", s.Node(1).TrashTime(s.vol)))
-	s.writeProxmox("storage.cfg", "trinas: vms\n\ntrinas: bulk\n")
-	l := &lifeSite{s, map[string]store.Volume{}}
+	l := &lifeSite{site: s, volumes: map[string]store.Volume{}}
+	l.setModes(modes)
 	l.openVolumes()
 	return l
+}
+
+// setModes adds the storages. Each of the two lowest bits gives one of them block names.
+func (s *lifeSite) setModes(bits uint64) {
+	s.isBlock = map[string]bool{"vms": bits&1 != 0, "bulk": bits&2 != 0}
+	option := map[bool]string{true: "\ttrinas-mode block\n"}
+	s.writeProxmox("storage.cfg", "trinas: vms\n"+option[s.isBlock["vms"]]+"\ntrinas: bulk\n"+option[s.isBlock["bulk"]])
+}
+
+// The model itself uses directory names. It translates them, without pve.Layout, when it reads or writes a
+// configuration.
+var (
+	rawByDirectory = regexp.MustCompile(`(vms|bulk):(\d+)/((?:vm|base)-(\d+)-[\w.-]+)\.raw`)
+	rawByBlockName = regexp.MustCompile(`(vms|bulk):((?:vm|base)-(\d+)-[\w.-]+)`)
+)
+
+func withDirectories(text string) string {
+	return rawByBlockName.ReplaceAllString(text, "$1:$3/$2.raw")
+}
+
+// listed returns a text with the volume IDs that the storages list.
+func (s *lifeSite) listed(text string) string {
+	return rawByDirectory.ReplaceAllStringFunc(withDirectories(text), func(id string) string {
+		if m := rawByDirectory.FindStringSubmatch(id); s.isBlock[m[1]] && m[2] == m[4] {
+			return m[1] + ":" + m[3]
+		}
+		return id
+	})
+}
+
+func (s *lifeSite) writeGuest(c pve.GuestConfig) {
+	c.Text = []byte(s.listed(string(c.Text)))
+	s.must(s.proxmox.WriteGuest(c))
 }
 
 func (s *lifeSite) openVolumes() {
@@ -174,6 +209,10 @@ func (s *lifeSite) now() (m moment) {
 	var err error
 	m.configs, err = s.proxmox.GuestConfigs(0)
 	s.must(err)
+	for vmid, c := range m.configs {
+		c.Text = []byte(withDirectories(string(c.Text)))
+		m.configs[vmid] = c
+	}
 	m.disks = map[string]string{}
 	for _, v := range s.volumes {
 		dirs, err := v.List(s.t.Context(), "images")
@@ -243,7 +282,7 @@ func (s *lifeSite) set(c *pve.GuestConfig, key, value string) {
 		next = next.With(key, value)
 	}
 	*c = next.WithSnapshotsOf(*c)
-	s.must(s.proxmox.WriteGuest(*c))
+	s.writeGuest(*c)
 }
 
 // destroy is qm destroy with --destroy-unreferenced-disks.

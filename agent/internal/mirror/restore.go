@@ -180,7 +180,7 @@ func (s *Service) localize(ctx context.Context, m mirror, all shelf, from point,
 		local := protect.Disk{Volume: snapshot.In.ID, Path: text.Name(cmp.Or(layout.Dir("images"), image.Folder) + "/" + name),
 			File: snapshot.File, Gen: snapshot.Gen, Backing: backing[i].isBacking}
 		if d.Source != "" && !local.Backing {
-			local.Source = layout.Storage + ":" + name
+			local.Source = layout.VolumeID(string(local.Path), "")
 			filter.volumes[d.Source] = local.Source
 		}
 		c.Guest.Disks, c.Patches = append(c.Guest.Disks, local), append(c.Patches, backing[i].patches)

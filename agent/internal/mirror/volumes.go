@@ -96,7 +96,8 @@ var afterOwner = regexp.MustCompile(`^(?:(?:vm|base|subvol)-[0-9]+-)?`)
 func localNames(c point, disks []manifestDisk, own []pve.ConfigDisk, layouts map[volume.ID]pve.Layout) []string {
 	names, taken := make([]string, len(disks)), map[string]bool{}
 	for _, d := range own {
-		taken[d.Storage+":"+path.Base(d.Volname)] = true
+		file, _ := pve.Layout{}.Path(d.Volname)
+		taken[d.Storage+":"+path.Base(file)] = true
 	}
 	// Those of the offered volume choose first.
 	for _, elsewhere := range []bool{false, true} {

@@ -90,7 +90,7 @@ func (r *plan) restoredSource(d pve.ConfigDisk) string {
 	case d.CloudInit() && r.isCopy && !strings.Contains(d.Volname, "/"): // on block storage
 		return d.Storage + ":" + path.Base(r.renamed(d.Volname))
 	case d.CloudInit() && r.isCopy:
-		return withPath(d.Source, r.renamed(d.Volname))
+		return r.withPath(d.Source, r.renamed(d.Volname))
 	case d.CloudInit(), d.CDROM, !r.isCopy && d.Storage == "":
 		return d.Source
 	case r.isCopy:

@@ -79,7 +79,9 @@ func (f *finder) list(ctx context.Context, v store.Volume) (map[string]Guest, er
 // configured finds the disks that a configuration names.
 func (f *finder) configured(ctx context.Context, c pve.GuestConfig) (Guest, error) {
 	g := f.inv.guestOf(c)
-	for _, cd := range c.Disks() {
+	// An attached disk can also be an unused one, by its other ID. The first entry of a file counts.
+	unused := slices.DeleteFunc(c.Disks(), func(d pve.ConfigDisk) bool { return !d.Unused() })
+	for _, cd := range append(slices.DeleteFunc(c.Disks(), pve.ConfigDisk.Unused), unused...) {
 		on, isOurs := f.inv.storages[cd.Storage]
 		// Proxmox generates a cloud-init drive at each start, so it is not worth a pause.
 		d := Disk{Volume: on.in.ID, Source: cd.Source, Unused: cd.Unused(), Excluded: !cd.Unused() && (f.inv.excludes(g, cd) || !slices.Contains(g.Volumes, on.in.ID))}

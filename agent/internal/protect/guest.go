@@ -67,8 +67,8 @@ func (d Disk) markKind() markKind {
 // basePath returns the template's disk that a linked qcow2 clone reads from, or "". A raw clone needs none.
 func (d Disk) basePath() string {
 	_, volname, _ := strings.Cut(d.Source, ":")
-	if base := path.Dir(path.Dir(volname)); base != "." && path.Ext(volname) == ".qcow2" {
-		return path.Join(path.Dir(path.Dir(string(d.Path))), base)
+	if path.Ext(string(d.Path)) == ".qcow2" {
+		return pve.Layout{Dirs: map[string]string{"images": path.Dir(path.Dir(string(d.Path)))}}.BasePath(volname)
 	}
 	return ""
 }

@@ -221,7 +221,7 @@ func (r *plan) stepFor(p piece) (st step, err error) {
 		st.to = r.freeName(p, at)
 		r.note("%s is restored as %s, because another disk has its name.", p.Path, path.Base(st.to))
 	}
-	st.occupant, st.source = r.files[place{p.Volume, st.to}], withPath(p.Source, st.to)
+	st.occupant, st.source = r.files[place{p.Volume, st.to}], r.withPath(p.Source, st.to)
 	switch {
 	case st.occupant.File == 0:
 		st.action = actionCreate
@@ -293,13 +293,15 @@ func (r *plan) freeName(p piece, wanted place) string {
 	}
 }
 
-// withPath returns a volume ID with the directory and the name of a path. That of a linked clone keeps its base.
-func withPath(source, file string) string {
+// withPath returns the volume ID that a disk has at another path. That of a linked clone keeps its base.
+func (r *plan) withPath(source, file string) string {
 	storage, volname, found := strings.Cut(source, ":")
 	if !found {
 		return ""
 	}
-	return storage + ":" + path.Join(path.Dir(path.Dir(volname)), path.Base(path.Dir(file)), path.Base(file))
+	layout := r.storages[storage].Layout
+	layout.Storage = storage // also one that is not ours, or is gone
+	return layout.VolumeID(file, layout.BasePath(volname))
 }
 
 // affected returns the guest as it is now. Its protected disks are the files that the restore changes or detaches.

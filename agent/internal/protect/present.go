@@ -28,6 +28,8 @@ type present struct {
 	named  map[fileKey][]string  // see history
 	marks  lineage
 	names  map[volume.ID]string // of the volumes
+
+	storages map[string]storage
 }
 
 // findPresent fills in r.present. It needs only the volumes of the saved pieces.
@@ -42,7 +44,11 @@ func (r *restoration) findPresent(ctx context.Context) (err error) {
 		}
 	}
 	inv, err := r.readInventory(r.target)
+	if err == nil && r.proxmox.Present() {
+		r.storages, err = r.readStorages()
+	}
 	if err == nil {
+		r.useListedIDs(inv)
 		r.current, err = presentGuest(ctx, inv, volumes)
 	}
 	r.config = inv.config(r.target)
@@ -58,6 +64,32 @@ func (r *restoration) findPresent(ctx context.Context) (err error) {
 		r.usedBy, err = r.findUsers()
 	}
 	return err
+}
+
+// useListedIDs gives the saved guest and the present one the volume IDs that the storages list now. The plan
+// can then compare IDs, and writes no others.
+func (r *restoration) useListedIDs(inv inventory) {
+	g := &r.saved
+	if g.Config != nil {
+		g.Config, g.Disks = new(*g.Config), slices.Clone(g.Disks) // a mirror passes its guest twice
+	}
+	for _, on := range r.storages {
+		for vmid, c := range inv.configs {
+			c.Text = on.WithListedIDs(c.Text)
+			inv.configs[vmid] = c
+		}
+		if g.Config != nil {
+			g.Config.Text, g.snapshots = on.WithListedIDs(g.Config.Text), on.WithListedIDs(g.snapshots)
+		}
+		for _, disks := range [][]Disk{g.Disks, g.lost} {
+			for i, d := range disks {
+				disks[i].Source = on.ListedID(d.Source)
+			}
+		}
+		for i, p := range g.pieces {
+			g.pieces[i].Source = on.ListedID(p.Source)
+		}
+	}
 }
 
 func (r *restoration) findFiles(ctx context.Context, v guestVolume) error {
@@ -97,7 +129,7 @@ func (r *restoration) findUsers() (map[place]string, error) {
 			if on, isOurs := inv.storages[cd.Storage]; isOurs && id != r.target {
 				file, _ := on.Path(cd.Volname)
 				users[place{on.in.ID, file}] = id
-				if base, isClone := on.Path(path.Dir(path.Dir(cd.Volname))); isClone {
+				if base := on.BasePath(cd.Volname); base != "" {
 					users[place{on.in.ID, base}] = id
 				}
 			}

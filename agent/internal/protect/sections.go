@@ -132,7 +132,7 @@ func (r *plan) stillHas(source, snapshot string) bool {
 	if then == nil { // it is on another storage
 		return KeyOf(r.config, source) != ""
 	}
-	return r.files[then.place()].File == then.File && (path.Ext(source) != ".raw" || slices.Contains(r.named[then.key()], snapshot))
+	return r.files[then.place()].File == then.File && (path.Ext(string(then.Path)) != ".raw" || slices.Contains(r.named[then.key()], snapshot))
 }
 
 // stepOf returns the step whose disk has a volume ID afterwards, or nil.

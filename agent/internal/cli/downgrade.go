@@ -11,6 +11,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/internal/term"
+	"trinas/agent/pve"
 	"trinas/replica"
 )
 
@@ -40,7 +41,8 @@ func (c *cli) nodePrepareDowngrade() *cobra.Command {
 is ready, or names what prevents the downgrade. It changes no configuration and deletes nothing.
 
 The node's volumes stop using operations that RELEASE does not know, and the node writes a
-checkpoint of each volume. The command also checks the configuration file and the stored formats.
+checkpoint of each volume. The command also checks the configuration file, the stored formats,
+and Proxmox's storages and volume IDs.
 For 0.5.0 or older it converts the block checksums, which reads all data of this node. The command
 waits for five minutes, and the agent continues after that: repeat it until the node is ready.
 The preparation lasts until the agent restarts. So a restart cancels it.
@@ -75,6 +77,9 @@ func (c *cli) prepareDowngrade(ctx context.Context, release, configPath string, 
 	if err != nil {
 		refused = []string{err.Error()}
 	}
+	if cfg, err := config.Load(configPath, optional); err == nil { // refused has the error
+		refused = append(refused, storageObstacles(pve.Dir(cfg.PVE.Dir), release)...)
+	}
 	stored, err := c.awaitDowngrade(ctx, release)
 	if err != nil {
 		stored.Obstacles = []string{fmt.Sprintf("the stored formats are unknown: %v", err)}
@@ -88,6 +93,8 @@ func (c *cli) prepareDowngrade(ctx context.Context, release, configPath string, 
 func releaseWarnings(release string) []string {
 	warnings, newestFirst := []string{}, replica.OlderReleases()
 	for _, w := range []struct{ oldest, newest, text string }{
+		{"0.3.0", "0.6.0", "cannot correctly restore a guest that was saved with block names (trinas-mode block), " +
+			"and neither lists nor expires points of more than 64 disks. Delete such points first (trinas points delete)"},
 		{"0.3.0", "0.5.0", "neither lists nor expires manual points and the points of guests in several volumes. " +
 			"Delete them first (trinas points delete), or they keep their space until the volume is short of it"},
 		{"0.3.0", "0.5.0", "cannot restore a mirror's copy that is in several volumes, and ignores the tag that excludes a disk"},

@@ -169,6 +169,9 @@ type RestoreRequest struct {
 	// SharedDisks also rolls back the disks that belong to another number, or that another guest has. Agents up to
 	// release 0.6.0 always do that, and refuse this field.
 	SharedDisks bool `json:"shared_disks,omitempty"`
+	// Disk is the path of the only disk to restore, for a number that is no guest in Proxmox. It excludes Mirror.
+	// Agents up to release 0.6.0 refuse this field.
+	Disk text.Name `json:"disk,omitempty"`
 }
 
 // Restored is what a restore has done, or would do.
@@ -190,6 +193,8 @@ type Restored struct {
 	ReplacesOther bool `json:"replaces_other,omitempty"`
 	// SharedDisks repeats that field of the request, because the undo needs it too.
 	SharedDisks bool `json:"shared_disks,omitempty"`
+	// Disk repeats that field of the request, for the same reason.
+	Disk text.Name `json:"disk,omitempty"`
 	// NoStart means that the guest must not be started before an admin has followed the Notes.
 	NoStart bool `json:"no_start,omitempty"`
 	// LastRunning is the time of the newest copy, up to the restored one, in which a mirror's guest was running.

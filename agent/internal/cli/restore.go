@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,9 +12,11 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/protect"
 	"trinas/agent/internal/takeover"
 	"trinas/agent/internal/term"
 	"trinas/agent/pve"
+	"trinas/replica/text"
 )
 
 // restoreIncomplete is the status of a restore with --partial that lacks a disk.
@@ -20,7 +24,7 @@ const restoreIncomplete = exitStatus(2)
 
 func (c *cli) restoreCommand() *cobra.Command {
 	var req control.RestoreRequest
-	var at, configPath string
+	var at, disk, configPath string
 	var yes bool
 	var allowed []string
 	cmd := &cobra.Command{
@@ -45,6 +49,9 @@ that one is replaced only with --replace.
 A disk that is excluded by its tag keeps its present data. So does a disk that belongs to another
 number or that another guest has, unless you add --shared-disks.
 
+--disk restores only one disk of a number that is no guest, such as a persistent volume of
+Kubernetes. Detach that disk first. The number's other disks can stay in use.
+
 --as restores a copy under another number while the original runs. The copy has its network links
 down, new MAC addresses and a new SMBIOS UUID, and does not start at boot.
 
@@ -55,6 +62,7 @@ Entries that give access to the host, such as hookscript, args, devices and bind
 		Example: `  trinas restore 100
   trinas restore 100 --at "2026-12-24 09:00"
   trinas restore 100 --at 2h --as 9100
+  trinas restore 9999 --disk vms:vm-9999-pvc-0a1b2c3d --at 2h
   trinas restore office/100 --as 9100`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: c.completeFirst(guestNames),
@@ -68,6 +76,11 @@ Entries that give access to the host, such as hookscript, args, devices and bind
 				return err
 			}
 			client, dryRun, dir := c.client(), req.DryRun, pve.Dir(cfg.PVE.Dir)
+			if disk != "" {
+				if err := selectDisk(cmd.Context(), client, &req, disk); err != nil {
+					return err
+				}
+			}
 			plan, err := takeover.PlanRestore(cmd.Context(), client, dir, &req)
 			if err != nil {
 				return err
@@ -105,6 +118,7 @@ Entries that give access to the host, such as hookscript, args, devices and bind
 	}
 	cmd.Flags().StringVar(&at, "at", "", "the `time`, age or ID to restore")
 	cmd.Flags().StringVar(&req.As, "as", "", "restore a copy with this `number`, beside the original")
+	cmd.Flags().StringVar(&disk, "disk", "", "restore only the disk with this volume `ID` or path")
 	cmd.Flags().BoolVar(&req.Trash, "trash", false, "restore from the trash even if there is a newer point")
 	cmd.Flags().StringVar(&req.Volume, "volume", "", "restore only from a point or trash with a disk in the volume with this `name`")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be restored")
@@ -113,6 +127,26 @@ Entries that give access to the host, such as hookscript, args, devices and bind
 	copyFlags(cmd, &req, &allowed)
 	cmd.MarkFlagsMutuallyExclusive("at", "trash")
 	return cmd
+}
+
+// selectDisk limits a request to the disk with a volume ID, a volume name or a path.
+func selectDisk(ctx context.Context, client *control.Client, req *control.RestoreRequest, disk string) (err error) {
+	var layout pve.Layout
+	name := disk
+	if volumeID.MatchString(disk) {
+		layout.Storage, name, _ = strings.Cut(disk, ":")
+		if layout, err = layoutOf(ctx, client, layout.Storage); err != nil {
+			return err
+		}
+		if req.Volume = cmp.Or(req.Volume, layout.Volume); req.Volume != layout.Volume {
+			return fmt.Errorf("%s is in volume %s, not in %s: leave out --volume", disk, layout.Volume, req.Volume)
+		}
+	}
+	req.Disk = text.Name(typedPath(layout, strings.TrimLeft(string(text.ParseName(name)), "/")))
+	if protect.GuestOf(string(req.Disk)) != req.Guest {
+		return fmt.Errorf("%q is no disk of number %s: give the number in the disk's name, and its volume ID from pvesm list", disk, req.Guest)
+	}
+	return nil
 }
 
 // splitGuest reads "100" or "office/100".
@@ -129,6 +163,9 @@ func consequenceOf(plan control.Restored) string {
 	if !replaces && (plan.Config == nil || plan.Config.Node == "") {
 		return ""
 	}
+	if plan.Disk != "" {
+		return fmt.Sprintf("disk %s exists, and would go back to its state of %s", plan.Disk, timeText(plan.Time))
+	}
 	if plan.ReplacesOther {
 		return fmt.Sprintf("guest %s would be replaced with another guest, in its state of %s", plan.Guest, timeText(plan.Time))
 	}
@@ -140,7 +177,11 @@ func restoredText(r control.Restored, verb string) string {
 	if len(r.Missing) > 0 {
 		verb += " partly"
 	}
-	fmt.Fprintf(&b, "Guest %s %s restored to its state of %s (%s).\n", r.Guest, verb, timeText(r.Time), r.From)
+	subject, selection := "Guest "+r.Guest, r.Guest
+	if r.Disk != "" {
+		subject, selection = "The disk", r.Guest+" --disk "+string(r.Disk)
+	}
+	fmt.Fprintf(&b, "%s %s restored to its state of %s (%s).\n", subject, verb, timeText(r.Time), r.From)
 	spread := slices.ContainsFunc(r.Disks, func(d control.RestoredDisk) bool { return d.Volume != r.Disks[0].Volume })
 	for _, d := range r.Disks {
 		if fmt.Fprintf(&b, "  %-9s  %s", d.Action, d.Path); spread {
@@ -152,7 +193,7 @@ func restoredText(r control.Restored, verb string) string {
 		fmt.Fprintln(&b, note)
 	}
 	if r.Undo != "" {
-		fmt.Fprintf(&b, "To undo this within three days: trinas restore %s --at %s%s%s\n", r.Guest, r.Undo,
+		fmt.Fprintf(&b, "To undo this within three days: trinas restore %s --at %s%s%s\n", selection, r.Undo,
 			map[bool]string{true: " --replace"}[r.ReplacesOther], map[bool]string{true: " --shared-disks"}[r.SharedDisks])
 	}
 	return b.String()

@@ -25,6 +25,9 @@ func (s *Service) RestoreCopy(ctx context.Context, req control.RestoreRequest) (
 	if err := cmp.Or(protect.CheckGuest(req.Guest, false), protect.CheckGuest(req.As, true), checkBridges(req.Bridges)); err != nil {
 		return control.Restored{}, err
 	}
+	if req.Disk != "" {
+		return control.Restored{}, errors.New("--disk does not apply to a mirror: get one disk with trinas image export --mirror")
+	}
 	if req.Takeover == (req.As != "") {
 		return control.Restored{}, fmt.Errorf("a mirror's guest is either tested or taken over: add --as NUMBER, or run trinas mirror takeover %.64s --guest %s", req.Mirror, req.Guest)
 	}

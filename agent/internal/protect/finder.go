@@ -1,6 +1,7 @@
 package protect
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -68,7 +69,7 @@ func (f *finder) list(ctx context.Context, v store.Volume) (map[string]Guest, er
 		f.files[file] = e.Attr
 		if id != "" && f.inv.config(id) == nil && e.Attr.Type == volume.Regular && slices.Contains([]string{".raw", ".qcow2", ".vmdk", ".img"}, path.Ext(file)) {
 			g := out[id]
-			g.ID, g.Volumes = id, []volume.ID{v.ID}
+			g.ID, g.Volumes, g.standalone = id, []volume.ID{v.ID}, f.inv.hasProxmox && !f.inv.forMirror
 			g.add(Disk{Volume: v.ID, Path: e.Path, File: e.Attr.File, Gen: e.Attr.Gen})
 			out[id] = g
 		}
@@ -169,13 +170,14 @@ func presentGuest(ctx context.Context, inv inventory, volumes []guestVolume) (Gu
 	if c := inv.config(inv.only); c != nil {
 		return f.configured(ctx, *c)
 	}
-	g := Guest{ID: inv.only}
+	g := Guest{ID: inv.only, standalone: inv.hasProxmox}
 	for _, v := range volumes {
 		found, err := f.list(ctx, v.Volume)
 		if err != nil {
 			return g, err
 		}
 		g.Disks, g.Volumes = append(g.Disks, found[g.ID].Disks...), append(g.Volumes, found[g.ID].Volumes...)
+		g.Unprotected = cmp.Or(g.Unprotected, found[g.ID].Unprotected)
 	}
 	return g, nil
 }

@@ -31,6 +31,7 @@ type Guest struct {
 	lacking    []string // the volume IDs in its configuration whose files do not exist
 	incomplete bool     // it lacks a disk, or a volume does not answer
 	lacksDisk  bool     // one of lacking is attached
+	standalone bool     // it is no guest, but the standalone disks of its number
 }
 
 // Disk is one of a guest's files. Its fields are a format.
@@ -122,11 +123,24 @@ func (g *Guest) add(d Disk) (added bool) {
 	if g.disk(d.key()) != nil {
 		return false
 	}
-	if g.Disks = append(g.Disks, d); len(g.protected()) > volume.MaxTogether {
-		g.Unprotected = fmt.Sprintf("it has more than %d disk files", volume.MaxTogether)
+	limit := volume.MaxTogether
+	if g.standalone {
+		limit = maxStandalone
+	}
+	if g.Disks = append(g.Disks, d); len(g.Disks) > limit && len(g.protected()) > limit {
+		g.Unprotected = fmt.Sprintf("it has more than %d disk files", limit)
 	}
 	return true
 }
+
+// hasSameDisks reports whether a point of the guest as it was before is still valid. Standalone disks and
+// those of other numbers may have come or gone.
+func (g Guest) hasSameDisks(before Guest) bool {
+	isOthers := func(d Disk) bool { return d.owner() != g.ID }
+	return g.standalone && before.standalone || slices.Equal(slices.DeleteFunc(g.protected(), isOthers), slices.DeleteFunc(before.protected(), isOthers))
+}
+
+func pathOf(d Disk) string { return string(d.Path) }
 
 // Parts returns the protected disks by their volumes. name gives the path that a disk's snapshot records.
 func (g Guest) Parts(name func(Disk) string) (parts []replica.SnapshotPart) {

@@ -87,7 +87,7 @@ func (h *history) read(ctx context.Context, v store.Volume, found map[string]*po
 		}
 		switch p := found[s.Name]; {
 		case p != nil:
-			if p.add(s); p.parts == 1 || recorded[s.Name] {
+			if p.add(s); !p.isComposite || recorded[s.Name] {
 				p.home, p.Time = v, s.Time()
 			}
 		case strings.HasPrefix(s.Name, volume.TrashPrefix):

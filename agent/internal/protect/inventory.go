@@ -19,9 +19,10 @@ import (
 
 // inventory is what Proxmox knows. Without Proxmox it is empty.
 type inventory struct {
-	only     string // the one guest that was asked for; "": all
-	configs  map[int]pve.GuestConfig
-	storages map[string]storage // those of trinas, by name
+	only       string // the one guest that was asked for; "": all
+	configs    map[int]pve.GuestConfig
+	storages   map[string]storage // those of trinas, by name
+	hasProxmox bool
 
 	// forMirror adds the backing files that belong to templates to a guest's disks, and leaves out
 	// those that are excluded from replication.
@@ -36,7 +37,7 @@ type storage struct {
 
 func (s *Service) readInventory(only string) (inv inventory, err error) {
 	vmid, _ := strconv.Atoi(only)
-	inv.only = only
+	inv.only, inv.hasProxmox = only, s.proxmox.Present()
 	if inv.configs, err = s.proxmox.GuestConfigs(vmid); err == nil && len(inv.configs) > 0 {
 		inv.storages, err = s.readStorages()
 	}

@@ -52,7 +52,7 @@ func (s *Service) createPoint(ctx context.Context, req control.CreatePointReques
 	if err != nil {
 		return out, err
 	}
-	if now, err := s.findProtectable(ctx, req); err != nil || !slices.Equal(now.protected(), g.protected()) {
+	if now, err := s.findProtectable(ctx, req); err != nil || !now.hasSameDisks(g) {
 		return out, errors.Join(cmp.Or(err, errors.New("its disks were changed meanwhile: try again")), deletePoints(ctx, []point{p}))
 	}
 	out = control.CreatedPoint{Guest: g.ID, ID: p.ID, Time: p.Time, Expires: p.Time.Add(manualTime), Volumes: p.volumes, Disks: p.Disks, LeftOut: g.LeftOut}

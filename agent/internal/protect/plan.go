@@ -96,6 +96,8 @@ func (r *plan) checkNumber() error {
 	switch mustBeFree := r.isCopy || r.saved.mirrored && !r.saved.returns; {
 	case mustBeFree && (r.config != nil || len(r.current.Disks) > 0):
 		return fmt.Errorf("guest %s %w: remove it, or restore a copy with another number for --as", r.target, control.ErrGuestExists)
+	case r.config != nil && r.req.Disk != "":
+		return errors.New("its number now belongs to a guest: restore the disk with --as NUMBER")
 	case r.config == nil || r.saved.Config == nil:
 	case r.config.Kind != r.saved.Config.Kind:
 		return errors.New("its number now belongs to a guest of another type: restore it with --as NUMBER")
@@ -169,10 +171,14 @@ func (r *plan) spare(p piece) bool {
 	case r.isCopy:
 		return false
 	case slices.ContainsFunc(r.excluded(), func(d pve.ConfigDisk) bool { return d.Key == key || now != nil && d.Source == now.Source }):
-	case shared == "" || r.req.SharedDisks || p.owner() == r.target && (now == nil || p.isBase()):
+	case shared == "" || r.req.SharedDisks || r.req.Disk != "" || p.owner() == r.target && (now == nil || p.isBase()):
 		return false
 	default:
-		r.note("%s (%s) is not rolled back, because %s. --shared-disks includes it.", key, p.Source, shared)
+		name := string(p.Path)
+		if key != "" {
+			name = key + " (" + p.Source + ")"
+		}
+		r.note("%s is not rolled back, because %s. --shared-disks includes it.", name, shared)
 	}
 	r.spared = append(r.spared, p.Disk)
 	return true
@@ -307,9 +313,12 @@ func (r *plan) withPath(source, file string) string {
 // affected returns the guest as it is now. Its protected disks are the files that the restore changes or detaches.
 func (r *plan) affected() Guest {
 	g := Guest{ID: r.target, Config: r.current.Config, Volumes: r.current.Volumes, snapshots: r.current.snapshots}
+	g.standalone = r.current.standalone && len(g.Volumes) <= 1
 	for _, d := range r.current.Disks {
 		if r.isTaken(d.place()) {
 			d.Unused, d.Excluded = false, false
+		} else if r.req.Disk != "" {
+			continue
 		} else if r.sharing(r.current.chainOf(d)[0]) != "" {
 			d.Excluded = true
 		}

@@ -20,8 +20,8 @@ import (
 )
 
 // pointName matches the ID of a point, which is the name of its snapshots: the guest, the time, a random
-// part, the tag of the number's holder, the number of volumes if there are several, and its kind.
-var pointName = regexp.MustCompile(`^` + replica.PointPrefix + `([0-9]+)-[0-9T]+Z-[0-9a-f]{8}([0-9a-f]*)(?:-([2-9]|[1-9][0-9])v)?(` +
+// part, the tag of the number's holder, the number of volumes if it takes several entries, and its kind.
+var pointName = regexp.MustCompile(`^` + replica.PointPrefix + `([0-9]+)-[0-9T]+Z-[0-9a-f]{8}([0-9a-f]*)(?:-([1-9][0-9]?)v)?(` +
 	replica.UndoSuffix + `|` + replica.ManualSuffix + `)?$`)
 
 const (
@@ -47,11 +47,12 @@ func randomName() string { return fmt.Sprintf("%08x", rand.Uint32()) }
 // point is the snapshots of all of a guest's protected disks at one moment.
 type point struct {
 	control.Point
-	guest, tag string
-	volumes    []string     // Point.Volumes as a list
-	parts      int          // the number of volumes that it was taken in
-	home       store.Volume // has its record
-	disks      []store.Snapshot
+	guest, tag  string
+	volumes     []string     // Point.Volumes as a list
+	parts       int          // the number of volumes that it was taken in
+	isComposite bool         // it takes several entries, so it exists only once its record does
+	home        store.Volume // has its record
+	disks       []store.Snapshot
 }
 
 // parsePoint returns a point without its snapshots.
@@ -62,7 +63,7 @@ func parsePoint(id string) (p point, ok bool) {
 	}
 	parts, _ := strconv.Atoi(m[3])
 	return point{Point: control.Point{ID: id, Undo: m[4] == replica.UndoSuffix, Manual: m[4] == replica.ManualSuffix},
-		guest: m[1], tag: m[2], parts: max(parts, 1)}, true
+		guest: m[1], tag: m[2], parts: max(parts, 1), isComposite: parts > 0}, true
 }
 
 func (p *point) add(s store.Snapshot) {
@@ -104,7 +105,13 @@ func (v guestVolume) takePoint(ctx context.Context, g Guest, tag, kind string) (
 	ctx, cancel := context.WithTimeout(ctx, takeLimit)
 	defer cancel()
 	for try := 1; ; try++ {
-		if p, err = v.tryPoint(ctx, g, tag, kind); !errors.Is(err, replica.ErrNoCommonMoment) || try == takeTries {
+		p, err = v.tryPoint(ctx, g, tag, kind)
+		if g.standalone && errors.Is(err, replica.ErrNoSnapshot) && try < takeTries {
+			if g.Disks = v.withoutRemoved(ctx, g.protected()); len(g.Disks) > 0 {
+				continue
+			}
+		}
+		if !errors.Is(err, replica.ErrNoCommonMoment) || try == takeTries {
 			return p, err
 		}
 		select {
@@ -115,24 +122,28 @@ func (v guestVolume) takePoint(ctx context.Context, g Guest, tag, kind string) (
 	}
 }
 
-// tryPoint ends with the step that makes the point exist. In one volume that is its one entry. In several
-// it is the record, because only then are the snapshots known to show one moment.
+// tryPoint ends with the step that makes the point exist. That is its entry, if it needs only one. Otherwise it
+// is the record, because only then are the snapshots known to be complete, and to show one moment.
 func (v guestVolume) tryPoint(ctx context.Context, g Guest, tag, kind string) (p point, err error) {
-	parts := g.Parts(func(d Disk) string { return string(d.Path) })
+	parts := g.Parts(pathOf)
 	id := replica.PointPrefix + g.ID + "-" + v.node.WallClock().UTC().Format("20060102T150405Z") + "-" + randomName() + tag
-	if len(parts) > 1 {
+	inBatches := g.standalone && len(g.protected()) > volume.MaxTogether
+	if len(parts) > 1 || inBatches {
 		id += fmt.Sprintf("-%dv", len(parts))
 	}
 	p, _ = parsePoint(id + kind)
 	p.home, p.Time = v.Volume, v.node.WallClock().UTC()
-	for _, d := range g.protected() {
-		p.add(store.Snapshot{In: v.volumeOf(d), NamedSnapshot: volume.NamedSnapshot{SnapshotRef: volume.SnapshotRef{File: d.File, Gen: d.Gen, Name: p.ID}}})
-	}
 	steps := []func() error{
 		func() error { return v.writeRecord(ctx, recordOf(p.ID), g.pointRecordIn(v.ID)) },
 		func() error { return v.node.SnapshotAcross(ctx, p.ID, parts) },
 	}
-	if len(parts) > 1 {
+	if inBatches {
+		steps[1] = func() (err error) {
+			g.Disks, err = v.snapshotInBatches(ctx, p.ID, g.protected())
+			return err
+		}
+	}
+	if p.isComposite {
 		slices.Reverse(steps)
 	}
 	for _, step := range steps {
@@ -140,12 +151,15 @@ func (v guestVolume) tryPoint(ctx context.Context, g Guest, tag, kind string) (p
 			return p, err // a later round removes what is left
 		}
 	}
+	for _, d := range g.protected() {
+		p.add(store.Snapshot{In: v.volumeOf(d), NamedSnapshot: volume.NamedSnapshot{SnapshotRef: volume.SnapshotRef{File: d.File, Gen: d.Gen, Name: p.ID}}})
+	}
 	return p, nil
 }
 
 // checkCapacity refuses a point in a full volume, or one that would take the last layers.
 func (s *Service) checkCapacity(ctx context.Context, g Guest) error {
-	for _, part := range g.Parts(func(d Disk) string { return string(d.Path) }) {
+	for _, part := range g.Parts(pathOf) {
 		v, _ := s.client.ByID(part.Volume)
 		if refuses, err := refusesPoints(ctx, v); err != nil || refuses {
 			return cmp.Or(err, fmt.Errorf("volume %s is full: see trinas df %[1]s", v.Name))

@@ -43,7 +43,7 @@ const abandonedAfter = time.Hour
 
 // recordOf returns the path of a point's record.
 func recordOf(id string) string {
-	if p, _ := parsePoint(id); p.parts > 1 || p.Manual {
+	if p, _ := parsePoint(id); p.isComposite || p.Manual {
 		return pointsDir + "/" + id
 	}
 	return recordDir + "/" + id

@@ -36,6 +36,9 @@ func (s *Service) restore(ctx context.Context, req control.RestoreRequest) (out 
 		return out, err
 	}
 	saved, err := from.load(ctx, req.Guest)
+	if err == nil && req.Disk != "" {
+		err = saved.keepOnly(req.Disk)
+	}
 	if err != nil {
 		return out, err
 	}
@@ -45,7 +48,7 @@ func (s *Service) restore(ctx context.Context, req control.RestoreRequest) (out 
 // restoreGuest plans a restore, and carries it out unless the request is a dry run.
 func (s source) restoreGuest(ctx context.Context, saved savedGuest, req control.RestoreRequest) (_ control.Restored, err error) {
 	r := restoration{s, plan{saved: saved, req: req, from: s.id, target: cmp.Or(req.As, saved.ID), isCopy: req.As != "", isUndo: s.point != nil && s.point.Undo}}
-	r.out = control.Restored{Guest: r.target, Volume: s.Name, From: s.id, Time: s.time, Missing: saved.missing, SharedDisks: req.SharedDisks}
+	r.out = control.Restored{Guest: r.target, Volume: s.Name, From: s.id, Time: s.time, Missing: saved.missing, SharedDisks: req.SharedDisks, Disk: req.Disk}
 	if err = r.findPresent(ctx); err == nil {
 		err = r.decide()
 	}

@@ -241,7 +241,7 @@ func (r *round) takeDuePoints(ctx context.Context, holders []holder) error {
 	for id, p := range taken {
 		// A guest that was destroyed meanwhile keeps its point: each snapshot was of a file that existed.
 		now, exists := r.guests[id]
-		if exists && !now.incomplete && (now.Changing() || now.Unprotected != "" || !slices.Equal(now.protected(), before[id].protected())) {
+		if exists && !now.incomplete && (now.Changing() || now.Unprotected != "" || !now.hasSameDisks(before[id])) {
 			if err := deletePoints(ctx, []point{p}); err != nil {
 				return err
 			}
@@ -252,6 +252,7 @@ func (r *round) takeDuePoints(ctx context.Context, holders []holder) error {
 }
 
 func (r *round) takeScheduled(ctx context.Context, g holder) (p point, err error) {
+	g.Guest = r.withoutStandalone(g.Guest)
 	if err := r.checkCapacity(ctx, g.Guest); err != nil {
 		return p, err
 	}

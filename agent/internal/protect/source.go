@@ -55,7 +55,7 @@ func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (f
 	if err := c.readHistory(ctx); err != nil {
 		return found, err
 	}
-	points := c.history.points[req.Guest]
+	points := slices.DeleteFunc(slices.Clone(c.history.points[req.Guest]), func(p point) bool { return !slices.ContainsFunc(p.disks, c.wants) })
 	preferred, err := c.withoutStrays(ctx, points)
 	if err != nil {
 		return found, err
@@ -83,6 +83,11 @@ func (s *Service) findSource(ctx context.Context, req control.RestoreRequest) (f
 			"get one with trinas trash restore, or add --trash to return to the state at that removal", trash.removed.Path)
 	}
 	return found, c.checkFound(found)
+}
+
+// wants is false if the request is for another single disk.
+func (c *chooser) wants(s store.Snapshot) bool {
+	return c.req.Disk == "" || string(s.Path) == string(c.req.Disk)
 }
 
 // readHistory reads the volumes that answer. Only that of the guest's system disk is needed to tell which of its
@@ -114,6 +119,8 @@ func (c *chooser) checkFound(found source) error {
 		return nil
 	case c.history.absence() != nil && req.Volume == "":
 		return fmt.Errorf("the volumes that answer have no such state of it: %w", c.history.absence())
+	case req.Disk != "":
+		return fmt.Errorf("it has no such state of the disk %.300s: check the name, and see trinas points %s and trinas trash list", req.Disk, req.Guest)
 	case req.From != "":
 		return fmt.Errorf("%.80q is neither one of its points nor one of its disks in the trash: see trinas points %s and trinas trash list", req.From, req.Guest)
 	case !req.At.IsZero():
@@ -185,7 +192,8 @@ func (c *chooser) newestPoint(points []point) (found source) {
 // bestTrash returns the newest of the removals of the greatest kind, or the zero source.
 func (c *chooser) bestTrash(ctx context.Context) (best source, kind removal, err error) {
 	trash := slices.DeleteFunc(slices.Clone(c.history.trash), func(t store.Snapshot) bool {
-		return GuestOf(string(t.Path)) != c.req.Guest || c.req.From != "" && t.Name != c.req.From || c.req.Volume != "" && t.In.Name != c.req.Volume
+		return GuestOf(string(t.Path)) != c.req.Guest || !c.wants(t) ||
+			c.req.From != "" && t.Name != c.req.From || c.req.Volume != "" && t.In.Name != c.req.Volume
 	})
 	if len(trash) == 0 {
 		return best, kind, nil

@@ -22,6 +22,9 @@ type Users interface {
 
 // runIfStopped carries out a plan, unless the guest may be running or the request is a dry run.
 func (r *restoration) runIfStopped(ctx context.Context, req control.RestoreRequest) (undo string, err error) {
+	if req.Disk != "" && r.current.standalone { // a disk can stay active after it was unplugged
+		req.Idle = r.usedBy[place{r.steps[0].Volume, r.steps[0].to}] == ""
+	}
 	asserted := req.Stopped && req.Takeover
 	if !asserted {
 		err = r.checkStopped(ctx, req.Idle)
@@ -47,6 +50,9 @@ func (r *restoration) checkStopped(ctx context.Context, idle bool) error {
 		case err != nil || len(state.Writers) == 0:
 		case idle:
 			err = r.checkClosed(ctx, in, string(d.Path))
+		case r.current.standalone && r.usedBy[d.place()] != "":
+			err = fmt.Errorf("%s: %w on %s, and guest %s has it: detach it there, or restore beside it with --as NUMBER",
+				d.Path, replica.ErrImageInUse, strings.Join(state.Writers, " and "), r.usedBy[d.place()])
 		default:
 			err = fmt.Errorf("%s: %w on %s: stop the guest, or restore beside it with --as NUMBER; if it is stopped, run trinas image deactivate there",
 				d.Path, replica.ErrImageInUse, strings.Join(state.Writers, " and "))

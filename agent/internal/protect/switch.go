@@ -116,8 +116,10 @@ func (r *restoration) switchDisks(ctx context.Context, undo string) error {
 		}
 	}
 	for _, name := range volumes {
-		if err := r.node.Rollback(ctx, name, r.id, rolledBack[name], false); err != nil {
-			return err
+		for files := range slices.Chunk(rolledBack[name], volume.MaxTogether) {
+			if err := r.node.Rollback(ctx, name, r.id, files, false); err != nil {
+				return err
+			}
 		}
 	}
 	for _, st := range r.steps {

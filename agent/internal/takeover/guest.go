@@ -18,7 +18,7 @@ func RestoreGuest(ctx context.Context, client Client, dir pve.Dir, req control.R
 		done, err := client.Restore(ctx, req)
 		if done.Config != nil {
 			done.Notes = append(done.Notes, "Proxmox is not running here, so the guest's configuration is not restored.")
-		} else if dir.Present() {
+		} else if dir.Present() && req.Disk == "" {
 			done.Notes = append(done.Notes, "No configuration was saved with these disks. qm disk rescan adds them to an existing guest.")
 		}
 		return done, err

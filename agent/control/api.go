@@ -136,7 +136,8 @@ type Agent interface {
 //	14  pools
 //	15  report
 //	16  guests in several volumes, manual restore points, moving a pool
-const Level = 16
+//	17  block names of disks
+const Level = 17
 
 const (
 	oldestLevel = 3 // the lowest level that a request may name
@@ -147,6 +148,7 @@ const (
 	reportLevel        = 15
 	wholeGuestsLevel   = 16
 	movePoolLevel      = 16
+	blockNamesLevel    = 17
 )
 
 // Headers of requests and answers.
@@ -289,6 +291,9 @@ type provideRequest struct {
 	Nodes   []string `json:"nodes"`
 	Create  bool     `json:"create"`  // create the volume if it does not exist
 	Folders []string `json:"folders"` // directories to create in it
+
+	// BlockNames is set for a storage with trinas-mode block, which older plugins cannot use.
+	BlockNames bool `json:"block_names,omitempty"`
 }
 
 // Image is a guest's image: what the volume holds of it, and where it is active.

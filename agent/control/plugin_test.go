@@ -106,11 +106,19 @@ func TestControl_Provide(t *testing.T) {
 	f.peers = []replica.PeerProbe{{Node: "n2", Version: "0.0.1", Level: pluginLevel - 1}, {Node: "n3", Level: pluginLevel}}
 	_, err = provide("none", provideRequest{Nodes: []string{"n1", "n2", "n3", "n4"}, Create: true})
 	mustSay(t, err, "n2: has trinas 0.0.1, which is too old", "n3: not in this", "n4: not in this", "storage.cfg")
+	block := provideRequest{Nodes: []string{"n1", "n2"}, Create: true, BlockNames: true}
+	f.peers[0] = replica.PeerProbe{Node: "n2", Version: "0.6.0", Level: 16}
+	_, err = provide("none", block)
+	mustSay(t, err, "n2: has trinas 0.6.0, which is too old")
 	f.peers[0] = replica.PeerProbe{Node: "n2", Error: "connection lost"}
 	_, err = provide("none", provideRequest{Nodes: []string{"n2"}, Create: true})
 	mustSay(t, err, "n2: does not answer (connection lost)")
 	if len(f.asked) != 0 {
 		t.Errorf("asked %v", f.asked)
+	}
+	f.peers[0] = replica.PeerProbe{Node: "n2", Level: Level}
+	if _, err = provide("vm", block); err != nil {
+		t.Errorf("block names after the upgrade: %v", err)
 	}
 }
 

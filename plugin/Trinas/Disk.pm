@@ -32,7 +32,7 @@ sub blockdev {
     return if ($scfg->{'trinas-disks'} // 'file') ne 'nbd';
     # Firmware updates its variables with tiny writes, which are too slow without the kernel's cache.
     # Proxmox rewrites a cloud-init disk while the guest has it open.
-    return if $options->{hints}->{'efi-disk'} || $volname =~ m!/vm-\d+-cloudinit\.!;
+    return if $options->{hints}->{'efi-disk'} || $path =~ m!/vm-\d+-cloudinit\.!;
 
     my ($socket, $export, $inactive) = eval { where_is($scfg, $path) };
     if (my $err = $@) {

@@ -9,7 +9,9 @@ use strict;
 use warnings;
 
 use Trinas::Agent qw(number);
+use Trinas::Aliases;
 use Trinas::Disk;
+use Trinas::Names;
 use Trinas::Settings;
 use Trinas::Snapshots;
 use Trinas::TPM;
@@ -22,6 +24,18 @@ use Trinas::Volume;
 use base qw(Trinas::Transfer);
 
 my $LIMIT = $Trinas::Volume::LIMIT;
+
+# For a block name too, the result has the file's name, from which Proxmox's methods build the path.
+sub parse_volname {
+    my ($class, $volname) = @_;
+    return $class->SUPER::parse_volname(Trinas::Names::file_name($volname));
+}
+
+# Proxmox takes a disk's number for free unless it is listed with the format's extension.
+sub find_free_diskname {
+    my ($class, $storeid, $scfg, @rest) = @_;
+    return $class->SUPER::find_free_diskname($storeid, { %$scfg, 'trinas-mode' => 'file' }, @rest);
+}
 
 sub list_images {
     my ($class, $storeid, $scfg, $vmid, $vollist, $cache) = @_;
@@ -40,13 +54,13 @@ sub list_images {
         next if $name =~ m/\Asnap-.*\.qcow2\z/;
         next if !$vollist && defined($vmid) && $owner ne $vmid;
 
-        my $volid = "$storeid:$owner/$name";
+        my $volname = "$owner/$name";
         my ($parent) = ($image->{parent} // '') =~ m/\A(\S+)\z/;
-        $volid = "$storeid:$1/$2/$owner/$name" if defined($parent) && $parent =~ m!\A\.\./(\d+)/([^/]+\.(?:$formats))\z!;
-        next if $wanted && !$wanted->{$volid};
+        $volname = "$1/$2/$owner/$name" if defined($parent) && $parent =~ m!\A\.\./(\d+)/([^/]+\.(?:$formats))\z!;
+        next if $wanted && !$wanted->{"$storeid:$volname"} && !$wanted->{ "$storeid:" . Trinas::Names::block_name($volname) };
 
         my $info = {
-            volid => $volid,
+            volid => "$storeid:" . Trinas::Names::listed($scfg, $volname),
             format => $image->{damage} ? 'invalid' : $format,
             size => number($image->{size_bytes}),
             used => number($image->{used_bytes}),
@@ -141,9 +155,9 @@ sub create_base {
     my ($class, $storeid, $scfg, $volname) = @_;
 
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
-        before_unlink($class, $scfg, $volname, "cannot make a template of volume '$storeid:$volname'");
+        before_unlink($class, $scfg, $storeid, $volname, "cannot make a template of volume '$storeid:$volname'");
         my $base = without_chattr(sub { $class->SUPER::create_base($storeid, $scfg, $volname) });
-        return ($base, $base);
+        return (Trinas::Names::listed($scfg, $base), $base);
     });
 }
 
@@ -152,14 +166,15 @@ sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $fmt, $name, $size) = @_;
 
     Trinas::Settings::check_format($storeid, $fmt);
-    return $class->SUPER::alloc_image($storeid, $scfg, $vmid, $fmt, $name, $size);
+    my $file = Trinas::Names::new_file($storeid, $scfg, $vmid, $fmt, $name);
+    return Trinas::Names::listed($scfg, $class->SUPER::alloc_image($storeid, $scfg, $vmid, $fmt, $file, $size));
 }
 
 sub free_image {
     my ($class, $storeid, $scfg, $volname, $is_base, $format) = @_;
 
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
-        before_unlink($class, $scfg, $volname, "cannot remove volume '$storeid:$volname'");
+        before_unlink($class, $scfg, $storeid, $volname, "cannot remove volume '$storeid:$volname'");
         Trinas::Snapshots::forget($class, $scfg, $volname);
         my $free = sub { $class->SUPER::free_image($storeid, $scfg, $volname, $is_base, $format) };
         my $path = Trinas::Volume::path_of($class, $scfg, $volname);
@@ -170,13 +185,15 @@ sub free_image {
 sub rename_volume {
     my ($class, $scfg, $storeid, $volname, $target_vmid, $target_volname) = @_;
 
-    my ($format) = $volname =~ m/\.([^.]+)\z/;
+    my $format = ($class->parse_volname($volname))[6];
+    $target_volname = Trinas::Names::new_file($storeid, $scfg, $target_vmid, $format, $target_volname);
     die "volume '$storeid:$volname' cannot be called '$target_volname': it is of format $format\n"
         if defined($target_volname) && $target_volname !~ m/\.\Q$format\E\z/;
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub {
-        before_unlink($class, $scfg, $volname, "cannot rename volume '$storeid:$volname'");
+        before_unlink($class, $scfg, $storeid, $volname, "cannot rename volume '$storeid:$volname'");
         my $volid = $class->SUPER::rename_volume($scfg, $storeid, $volname, $target_vmid, $target_volname);
-        return ($volid, (PVE::Storage::Plugin::parse_volume_id($volid))[1]);
+        my $renamed = Trinas::Names::listed($scfg, (PVE::Storage::Plugin::parse_volume_id($volid))[1]);
+        return ("$storeid:$renamed", $renamed);
     });
 }
 
@@ -185,7 +202,8 @@ sub volume_resize {
 
     my $resize = sub {
         my ($by_qemu) = @_;
-        return $class->SUPER::volume_resize($scfg, $storeid, $volname, $size, $by_qemu, $snapname);
+        # Proxmox takes the format from the extension here.
+        return $class->SUPER::volume_resize($scfg, $storeid, Trinas::Names::file_name($volname), $size, $by_qemu, $snapname);
     };
     return Trinas::Volume::as_writer($class, $scfg, $volname, sub { return (scalar($resize->(0)), $volname) }) if !$running;
 
@@ -203,10 +221,12 @@ sub volume_resize {
 # Plain functions
 
 # before_unlink prepares the removal or renaming of an image. It dies if QEMU has the image open over NBD,
-# because QEMU reconnects by name. It also flushes the last writes of a stopped container.
+# because QEMU reconnects by name, or if its guest uses it by another ID. It also flushes the last writes of
+# a stopped container.
 sub before_unlink {
-    my ($class, $scfg, $volname, $cannot) = @_;
+    my ($class, $scfg, $storeid, $volname, $cannot) = @_;
 
+    Trinas::Aliases::refuse_second_id($class, $scfg, $storeid, $volname, $cannot);
     my $path = recorded($class, $scfg, $volname) // return;
     Trinas::Users::refuse_if_open($scfg, $path, $cannot);
     Trinas::Volume::flush($scfg, $path);

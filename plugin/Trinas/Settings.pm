@@ -6,11 +6,13 @@ package Trinas::Settings;
 # valid values. The error for an invalid value names the property.
 #
 # The schema has no patterns and no lengths. When Proxmox reads storage.cfg, it drops a value that does
-# not match, and the default would then select another volume. Only trinas-disks and trinas-formats are
-# restricted, because their defaults work too.
+# not match, and the default would then select another volume. Only trinas-disks, trinas-formats and
+# trinas-mode are restricted, because their defaults work too.
 
 use strict;
 use warnings;
+
+use Trinas::Names;
 
 # properties returns the properties that no other storage has. Proxmox VE 9.3 builds its dialog from title
 # and description.
@@ -42,21 +44,29 @@ sub properties {
         'trinas-formats' => {
             title => 'Formats',
             description => "The formats that Proxmox offers for new disks: only 'raw', which has NBD, instant snapshots "
-                . "and discard, or 'all'. Without it: all, and Proxmox's dialogs then choose qcow2.",
+                . "and discard, or 'all'. Without it: raw in block mode, otherwise all, and Proxmox's dialogs then choose qcow2.",
             type => 'string',
             enum => ['raw', 'all'],
             default => 'raw', # only the dialog uses it
+        },
+        'trinas-mode' => {
+            title => 'Mode',
+            description => "With 'block', new disks are raw and have names like vm-100-disk-0, as Kubernetes and many scripts "
+                . "expect. With 'file', they have names like 100/vm-100-disk-0.raw. Without it: file. It cannot be changed later.",
+            type => 'string',
+            enum => ['block', 'file'],
+            default => 'block', # only the dialog uses it
         },
     };
 }
 
 # Where the dialog shows each property. Those that need no choice are hidden, and so is format, which
 # would offer unsupported values.
-my @SHOWN = qw(content nodes disable prune-backups max-protected-backups trinas-volume trinas-formats);
-my @ADVANCED = qw(preallocation snapshot-as-volume-chain trinas-disks trinas-options);
+my @SHOWN = qw(content nodes disable prune-backups max-protected-backups trinas-volume trinas-mode);
+my @ADVANCED = qw(preallocation snapshot-as-volume-chain trinas-disks trinas-formats trinas-options);
 my @HIDDEN = qw(path shared content-dirs create-subdirs format bwlimit trinas-cluster);
 
-my %FIXED = map { $_ => 1 } qw(path trinas-volume snapshot-as-volume-chain); # once the storage is added
+my %FIXED = map { $_ => 1 } qw(path trinas-volume trinas-mode snapshot-as-volume-chain); # once the storage is added
 
 # options returns the keys that a section of storage.cfg may have. All are optional, because the dialog
 # would show and require the others.
@@ -78,7 +88,8 @@ sub formats { return [{ raw => 1, qcow2 => 1 }, 'raw'] }
 sub offered_formats {
     my ($scfg) = @_;
 
-    return { default => 'raw', valid => { raw => 1 } } if ($scfg->{'trinas-formats'} // 'all') eq 'raw';
+    my $offered = $scfg->{'trinas-formats'} // (Trinas::Names::is_block_mode($scfg) ? 'raw' : 'all');
+    return { default => 'raw', valid => { raw => 1 } } if $offered eq 'raw';
     my ($valid, $usual) = @{ formats() };
     return { default => $scfg->{format} || $usual, valid => $valid };
 }

@@ -13,6 +13,7 @@ use Time::Local qw(timegm);
 
 use Trinas::Agent qw(is_true number);
 use Trinas::Directory;
+use Trinas::Names;
 use Trinas::Users;
 use Trinas::Volume;
 
@@ -73,7 +74,7 @@ sub clone_image {
     my $body = { path => path_of($class, $scfg, $volname), to => "$folder/$name" };
     $body->{snapshot} = $snap if defined($snap);
     request($scfg, 'POST', 'clone', body => $body);
-    return "$vmid/$name";
+    return Trinas::Names::listed($scfg, "$vmid/$name");
 }
 
 sub volume_resize {

@@ -12,6 +12,7 @@ use IO::File;
 use IO::Handle;
 
 use Trinas::Agent qw(number);
+use Trinas::Names;
 use Trinas::Settings;
 use Trinas::Snapshots;
 use Trinas::Volume;
@@ -40,8 +41,10 @@ sub volume_import {
 
     my ($type, $of) = ($class->parse_volname($volname))[0, 6];
     Trinas::Settings::check_format($storeid, $of) if Trinas::Volume::is_image($type);
+    Trinas::Names::check_new($storeid, $scfg, $volname);
     local $allocated_kib = undef;
-    my $volid = $class->SUPER::volume_import($scfg, $storeid, $fh, $volname, $format, @rest);
+    # Proxmox insists that alloc_image returns the very name that is imported.
+    my $volid = $class->SUPER::volume_import($scfg, $storeid, $fh, Trinas::Names::listed($scfg, $volname), $format, @rest);
     my (undef, $name) = PVE::Storage::Plugin::parse_volume_id($volid);
     my ($path) = $class->filesystem_path($scfg, $name);
     eval {

@@ -17,6 +17,7 @@ use Time::HiRes qw(CLOCK_MONOTONIC clock_gettime sleep);
 
 use Trinas::Agent qw(is_true number);
 use Trinas::Disk;
+use Trinas::Names;
 use Trinas::Volume;
 
 our $PID_FILES = '/var/run/qemu-server';
@@ -103,15 +104,22 @@ sub await_loops {
     return;
 }
 
+# attached returns the names of a storage's volumes in the text of a guest's configuration, except unused ones.
+sub attached {
+    my ($config, $storeid) = @_;
+    return ($config // '') =~ m/^(?!unused)[a-z]+[0-9]*:\s*(?:\S*,)?(?:file=|volume=)?\Q$storeid\E:([^,\s]+)/mg;
+}
+
 # configured_on lists the guests of another node that have a volume attached. Nothing more can be known
 # about the users of that node's mount.
 sub configured_on {
     my ($node, $volid) = @_;
 
+    my ($storeid, $volname) = split(/:/, $volid, 2);
     my @users;
     for my $file (map { entries("$NODES/$node/$_", qr/\A[0-9]+\.conf\z/) } qw(qemu-server lxc)) {
         my ($current) = split(/^\[/m, content($file) // ''); # snapshots and pending changes follow
-        next if ($current // '') !~ m/^(?!unused)[a-z]+[0-9]*:\s*(?:\S*,)?(?:file=|volume=)?\Q$volid\E(?:,|\s*$)/m;
+        next if !grep { Trinas::Names::file_name($_) eq Trinas::Names::file_name($volname) } attached($current, $storeid);
         my ($guest) = $file =~ m!([0-9]+)\.conf\z!;
         push @users, { text => "guest $guest on node $node", guest => $guest };
     }

@@ -61,9 +61,10 @@ is_deeply($data->{'sensitive-properties'}, {}, 'nothing is secret');
     my $elsewhere = { %{ $data->{'advanced-properties'} }, %{ $data->{'hidden-properties'} } };
     my @asked = grep { !$elsewhere->{$_} || !$options->{$_}->{optional} } keys %$options;
     is($data->{meta}->{'display-name'}, 'trinas (replicated)', 'the name in the Add menu');
-    is_deeply([sort @asked], [qw(content disable max-protected-backups nodes prune-backups trinas-formats trinas-volume)], 'asked at first sight');
+    is_deeply([sort @asked], [qw(content disable max-protected-backups nodes prune-backups trinas-mode trinas-volume)], 'asked at first sight');
     is_deeply([grep { !$own->{$_}->{title} || !$own->{$_}->{description} } keys %$own], [], 'each own property has a title and a description');
-    is_deeply([grep { defined($own->{$_}->{default}) } keys %$own], ['trinas-formats'], 'a default only where the form is to send it');
+    is_deeply({ map { $_ => $own->{$_}->{default} } grep { defined($own->{$_}->{default}) } keys %$own },
+        { 'trinas-formats' => 'raw', 'trinas-mode' => 'block' }, 'a default only where the form is to send it');
     is_deeply([grep { !$options->{$_} } keys %$own], [], 'every own property is an option');
 }
 
@@ -72,6 +73,8 @@ my $both = { raw => 1, qcow2 => 1 };
 is_deeply($CLASS->get_formats({ 'trinas-formats' => 'raw', format => 'qcow2' }), { default => 'raw', valid => { raw => 1 } }, 'only raw');
 is_deeply($CLASS->get_formats({ format => 'qcow2' }), { default => 'qcow2', valid => $both }, 'without the option');
 is_deeply($CLASS->get_formats({ 'trinas-formats' => 'all' }), { default => 'raw', valid => $both }, 'all');
+is_deeply($CLASS->get_formats({ 'trinas-mode' => 'block' }), { default => 'raw', valid => { raw => 1 } }, 'block mode implies raw');
+is_deeply($CLASS->get_formats({ 'trinas-mode' => 'block', 'trinas-formats' => 'all' })->{valid}, $both, '... unless all are asked for');
 
 my $made = $CLASS->check_config('vms', { content => 'images' }, 1, 1);
 is($made->{path}, '/mnt/pve/vms', 'path');
@@ -80,8 +83,7 @@ is($made->{shared}, 1, 'shared');
 is($made->{preallocation}, 'off', 'no preallocation');
 $made = $CLASS->check_config('vms', { path => '/x', 'trinas-volume' => 'v', preallocation => 'falloc', shared => 0 }, 1, 1);
 is_deeply([$made->@{qw(path trinas-volume preallocation shared)}], ['/x', 'v', 'falloc', 1], 'given values stay, but shared');
-is_deeply([sort keys %{ $CLASS->check_config('vms', { disable => 1 }, 0, 1) }], $REAL ? ['disable', 'type'] : ['disable'],
-    'an update sets only what it sets');
+is_deeply([sort keys %{ $CLASS->check_config('vms', { disable => 1 }, 0, 1) }], ['disable', 'type'], 'an update sets only what it sets');
 is($CLASS->check_config('vms', { shared => 0 }, 0, 1)->{shared}, 1, 'shared cannot be turned off');
 
 SKIP: {
@@ -99,5 +101,7 @@ SKIP: {
 }
 
 is($made->{'trinas-formats'}, undef, 'reading storage.cfg sets no formats');
+is($made->{'trinas-mode'}, undef, '... and no mode');
+like(eval { $CLASS->check_config('vms', { 'trinas-mode' => 'block' }, 0, 1) } // $@, qr/fixed parameter/, 'the mode cannot be changed');
 
 done_testing();

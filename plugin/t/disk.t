@@ -67,6 +67,7 @@ sub options {
 
     for my $case (
         ['the firmware\'s variables', $name, { 'efi-disk' => 1 }], ['qcow2', '100/vm-100-disk-1.qcow2'], ['cloud-init', '100/vm-100-cloudinit.raw'],
+        ['cloud-init by its block name', 'vm-100-cloudinit'],
         ['a template', '100/base-100-disk-2.raw'], ['an ISO', 'iso/x.iso'],
     ) {
         my ($what, $volname, $hints) = @$case;

@@ -38,6 +38,7 @@ sub writers {
 
 is_deeply([warnings_of(sub { $CLASS->on_add_hook('vms', $scfg) })], [], 'added');
 like($scfg->{'trinas-cluster'}, qr/^[0-9a-f]+$/, 'the cluster is noted');
+is(dies(sub { $CLASS->on_add_hook('vms', { %$scfg, 'trinas-mode' => 'block' }) }), '', 'also in block mode');
 is($CLASS->check_connection('vms', $scfg), 1, 'online');
 $CLASS->activate_storage('vms', $scfg, {});
 like($COMMANDS[-1], qr/port=\d+,mountport=\d+.* 127\.0\.0\.1:\/$ENV{TRINAS_VOLUME} $scfg->{path}$/, 'mounted');

@@ -3,6 +3,7 @@
 # proxmox.pl STEP ARGUMENT...: calls the plugin as a command of Proxmox VE does, in the order of qemu-server 9.2.6,
 # pve-container 6.1.10 and pve-storage 9.1.7. For the scenario proxmox of test/e2e, which has a real agent and mount.
 # A virtual machine is a QEMU without a machine. Its configuration is /tmp/nodes/n3/qemu-server/ID.conf.
+# Further steps may follow, each after a "+", since Perl starts slowly on an emulated machine.
 
 use strict;
 use warnings;
@@ -20,6 +21,7 @@ $Trinas::Users::NODES = '/tmp/nodes';
 $Trinas::TPM::DIRECTORY = "$FindBin::Bin/../tpm";
 $Trinas::Agent::SOCKET = $ENV{TRINAS_SOCKET};
 my $scfg = scfg(path => $ENV{TRINAS_MOUNT}, 'trinas-volume' => $ENV{VOLUME}, 'trinas-cluster' => undef, 'trinas-disks' => $ENV{DISKS} // 'nbd');
+$scfg->{'trinas-mode'} = $ENV{MODE} // 'file';
 
 sub mon_cmd {
     my ($vmid, @command) = @_;
@@ -36,15 +38,18 @@ sub mon_cmd {
 sub activate { my (@disks) = @_; $CLASS->activate_volume('vms', $scfg, $_) for @disks; return }
 sub deactivate { my (@disks) = @_; $CLASS->deactivate_volume('vms', $scfg, $_) for @disks; return }
 
+sub blockdev {
+    my ($disk, $index) = @_;
+    my $file = $CLASS->qemu_blockdev_options($scfg, 'vms', $disk, '10.0', {});
+    $file->{'node-name'} = "e$index";
+    $file->{locking} = 'off' if $file->{driver} eq 'file'; # as in Proxmox's QEMU
+    return { driver => 'raw', 'node-name' => "d$index", cache => { direct => JSON::true }, file => $file };
+}
+
 # launch starts QEMU with these disks, as d0, d1 and so on, all for writing.
 sub launch {
     my ($vmid, @disks) = @_;
-    my @blockdevs = map {
-        my $file = $CLASS->qemu_blockdev_options($scfg, 'vms', $disks[$_], '10.0', {});
-        $file->{'node-name'} = "e$_";
-        $file->{locking} = 'off' if $file->{driver} eq 'file'; # as in Proxmox's QEMU
-        ('-blockdev', encode_json({ driver => 'raw', 'node-name' => "d$_", cache => { direct => JSON::true }, file => $file }));
-    } 0 .. $#disks;
+    my @blockdevs = map { ('-blockdev', encode_json(blockdev($disks[$_], $_))) } 0 .. $#disks;
     system('qemu-system-x86_64', qw(-machine none -nodefaults -display none -daemonize -pidfile), "$run/$vmid.pid",
         '-qmp', "unix:$run/$vmid.qmp,server=on,wait=off", @blockdevs) == 0 or die "start failed\n";
     return;
@@ -72,6 +77,13 @@ my %steps = (
     'start-tpm' => \&start_tpm,
     'stop-tpm' => sub { my ($vmid, $disk) = @_; quit("$vmid.swtpm"); deactivate($disk) },
     import => sub { my ($vmid, $target, $source) = @_; activate($target); launch($vmid, $target, $source) },
+    plug => sub { my ($vmid, $index, $disk) = @_; activate($disk); mon_cmd($vmid, 'blockdev-add', %{ blockdev($disk, $index) }) },
+    unplug => sub { my ($vmid, $index) = @_; mon_cmd($vmid, 'blockdev-del', 'node-name' => "d$index") },
+    alloc => sub { my ($vmid, $name) = @_; print $CLASS->alloc_image('vms', $scfg, $vmid, 'raw', $name, 4096), "\n" },
+    list => sub { my ($vmid) = @_; print sort map { "$_->{volid}\n" } @{ $CLASS->list_images('vms', $scfg, $vmid) } },
+    receive => sub { my ($disk) = @_; print $CLASS->volume_import($scfg, 'vms', \*STDIN, $disk, 'raw+size'), "\n" }, # pvesm import
+    clone => sub { my ($disk, $vmid, $snap) = @_; print $CLASS->clone_image($scfg, 'vms', $disk, $vmid, $snap), "\n" },
+    reassign => sub { my ($disk, $vmid) = @_; print $CLASS->rename_volume($scfg, 'vms', $disk, $vmid), "\n" },
     io => sub {
         my ($vmid, $node, $command) = @_;
         print mon_cmd($vmid, 'human-monitor-command', 'command-line' => qq(qemu-io $node "$command"));
@@ -102,5 +114,9 @@ my %steps = (
     template => sub { my ($disk) = @_; $CLASS->create_base('vms', $scfg, $disk) },
     delsnapshot => sub { my ($snap, $disk) = @_; $CLASS->volume_snapshot_delete($scfg, 'vms', $disk, $snap) },
 );
-my $step = $steps{ shift(@ARGV) // '' } or die 'steps: ' . join(', ', sort keys %steps) . "\n";
-$step->(@ARGV);
+do {
+    my $step = $steps{ shift(@ARGV) // '' } or die 'steps: ' . join(', ', sort keys %steps) . "\n";
+    my @arguments;
+    push @arguments, shift(@ARGV) while @ARGV && $ARGV[0] ne '+';
+    $step->(@arguments);
+} while (shift(@ARGV));

@@ -40,6 +40,7 @@ my %seen = (
     list_images => [map { values %$_ } @{ $CLASS->list_images('vms', $scfg) }],
     volume_size_info => [$CLASS->volume_size_info($scfg, 'vms', '100/vm-100-disk-0.qcow2', 5)],
     path => [$CLASS->path($scfg, '100/vm-100-disk-0.raw', 'vms', 'a')],
+    'a block name' => [$CLASS->path($scfg, 'vm-100-disk-0' . substr($^X, 0, 0), 'vms')],
     clone_image => [$CLASS->clone_image($scfg, 'vms', '100/vm-100-disk-0.raw', 102, 'a')],
     volume_snapshot_info => [map { values %$_ } values %{ $CLASS->volume_snapshot_info($scfg, 'vms', '100/vm-100-disk-0.raw') }],
     qemu_blockdev_options => [map { ref($_) ? values %$_ : $_ }

@@ -57,7 +57,11 @@ volume_of() { cat /dev/null "$PVE_DIR"/nodes/*/{qemu-server,lxc}/"$1".conf | sed
 bytes() { dd if="$(pvesm path "$1")" bs=1M skip=1 count=1 iflag=direct status=none | od -An -v -tu1 -w1 | uniq | xargs; }
 
 # active_on VOLUME: the nodes where it is active.
-active_on() { trinas image list "$VOLUME" | awk -F '  +' -v image="images/${1#*:}" '$1 == image { print $4 }'; }
+active_on() {
+    local file
+    file=$(pvesm path "$1")
+    trinas image list "$VOLUME" | awk -F '  +' -v image="images/${file##*/images/}" '$1 == image { print $4 }'
+}
 
 # backup_of ID: the guest's last backup on the storage local.
 backup_of() { pvesm list local --vmid "$1" --content backup | awk 'NR > 1 { last = $1 } END { print last }'; }

@@ -4,7 +4,7 @@ import "regexp"
 
 // AddStorage returns the command that makes a volume a storage of Proxmox.
 func AddStorage(volume string) string {
-	return "pvesm add trinas " + volume + " --trinas-formats raw --content images,rootdir"
+	return "pvesm add trinas " + volume + " --trinas-mode block --content images,rootdir"
 }
 
 // credentials matches the user and the password in a URL, as in iscsi://user%password@host/target/0.

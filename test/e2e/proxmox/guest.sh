@@ -140,5 +140,24 @@ ok "a larger disk inherits none" says "has no snapshot" pve rollback 110 empty $
 is "a template is made without a word" "$(pve template $ct 2>&1)" ""
 said=$(pve free ${ct/vm-/base-} 2>&1)
 is "and removed" "${said%% until *}" "vms:${ct/vm-/base-} is in the trash"
+
+# Scripts and Kubernetes use block names.
+export MODE=block
+disk=vm-300-disk-1 pvc=vm-9999-pvc-0a1b
+is "block names: allocation" "$(pve alloc 300 vm-300-disk-0 + alloc 300 + alloc 9999 $pvc | xargs)" "vm-300-disk-0 $disk $pvc"
+{ printf '\0\20\0\0\0\0\0\0'; head -c 4k /dev/zero | tr '\0' '\6'; } >/tmp/stream
+is "import" "$(pve receive vm-300-disk-2 </tmp/stream)" vms:vm-300-disk-2
+ok "with the stream's bytes" holds 300/vm-300-disk-2.raw 6
+ok "start and hot-plug" pve start 300 $disk + plug 300 1 $pvc + io 300 d1 "write -q -P 7 0 4k"
+ok "the plugged disk is written" holds 9999/$pvc.raw 7
+is "and resized" "$(pve resize 300 d1 $pvc $((16 << 20)))" $((16 << 20))
+ok "but not removed" says "open in VM 300" pve free $pvc
+ok "unplugging, snapshot and rollback" pve unplug 300 1 + io 300 d0 "write -q -P 8 0 4k" + snapshot s1 $disk \
+    + io 300 d0 "write -q -P 9 0 4k" + rollback 300 s1 $disk
+said=$(pve clone $disk 301 s1 + delsnapshot s1 $disk + template $disk + clone base-300-disk-1 301 + reassign vm-301-disk-1 302)
+is "clones, template and reassignment" "$(xargs <<<"$said")" "vm-301-disk-0 vm-301-disk-1 vms:vm-302-disk-0"
+ok "the reassigned clone has the snapshot's bytes" holds 302/vm-302-disk-0.raw 8
+said=$(pve free $pvc + free vm-300-disk-2 + list 9999 + list 300 | grep -v "in the trash")
+is "removal and listing" "$(xargs <<<"$said")" "vms:base-300-disk-1 vms:vm-300-disk-0"
 umount $M
 exit "$failed"

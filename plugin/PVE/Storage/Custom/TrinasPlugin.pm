@@ -20,14 +20,17 @@ use PVE::Cluster;
 use PVE::ProcFSTools;
 
 use Trinas::Agent qw(is_true number);
+use Trinas::Aliases;
 use Trinas::Images;
 use Trinas::Mount;
+use Trinas::Names;
 use Trinas::Settings;
 use Trinas::Volume;
 
 use base qw(Trinas::Images);
 
 my $LIMIT = $Trinas::Volume::LIMIT;
+my $BLOCK_LEVEL = 17; # the level of the agent's API that introduced block names
 my $STATUS_OLD = 60; # seconds for which cached sizes are used if the agent does not answer in time
 
 # What each version of the storage API meant for this plugin:
@@ -138,15 +141,20 @@ sub provide {
         folders => $class->folders_of($storeid, $scfg),
         create => $create ? JSON::true : JSON::false,
     };
-    return Trinas::Agent::need($scfg, 'POST', 'provide', body => $body, limit => $seconds);
+    my $level;
+    ($body->{block_names}, $level) = (JSON::true, $BLOCK_LEVEL) if @$nodes && Trinas::Names::is_block_mode($scfg);
+    return Trinas::Agent::need($scfg, 'POST', 'provide', body => $body, level => $level, limit => $seconds);
 }
 
 # Every node has to be ready: a node without the plugin deletes this storage from storage.cfg when it
-# saves the settings of any storage.
+# saves the settings of any storage. An older plugin drops trinas-mode then, and finds no disk by its
+# block name.
 sub on_add_hook {
     my ($class, $storeid, $scfg, %param) = @_;
 
     Trinas::Settings::check($scfg);
+    Trinas::Aliases::check_siblings($class, $storeid, $scfg, PVE::Storage::config()->{ids});
+    Trinas::Aliases::check_mode($storeid, $scfg);
     my $answer = $class->provide($storeid, $scfg, PVE::Cluster::get_nodelist(), 1, $LIMIT->{provide});
     my ($cluster) = ($answer->{cluster} // '') =~ m/\A([A-Za-z0-9-]{1,64})\z/
         or die "the agent does not say which trinas cluster this node belongs to\n";
@@ -169,6 +177,7 @@ sub on_update_hook_full {
     Trinas::Settings::check($update);
     my $next = { %$scfg, %$update };
     delete $next->{$_} for @{ $delete // [] };
+    Trinas::Aliases::check_siblings($class, $storeid, $next, PVE::Storage::config()->{ids}) if exists($update->{content});
     my @matter = ('content', 'content-dirs', 'create-subdirs', 'trinas-cluster');
     $class->provide($storeid, $next, [], 0, $LIMIT->{provide}) if grep { exists($update->{$_}) } @matter;
     warn "new mount options hold from the next mount of storage '$storeid' on, on each node\n"

@@ -26,7 +26,7 @@ sub new {
 
     my $dir = tempdir(CLEANUP => 1);
     my $self = bless { socket => "$dir/control.sock", log => "$dir/requests", %opt }, $class;
-    $self->{level} = 6 if !exists($opt{level});
+    $self->{level} = 17 if !exists($opt{level});
     my $how = $opt{how} // 'answer';
     return $self if $how eq 'absent';
 

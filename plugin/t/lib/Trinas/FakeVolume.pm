@@ -26,7 +26,7 @@ sub answers {
             if $what eq 'images';
         if ($what eq 'provide') {
             File::Path::make_path(map { "$root/$_" } @{ $body->{folders} });
-            return (200, {});
+            return (200, { cluster => 'c1' });
         }
         return (200, { serving => JSON::true }) if $what eq 'service';
         return (404, { error => "image $path: no such image" }) if !-f $file;

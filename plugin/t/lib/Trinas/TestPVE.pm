@@ -50,9 +50,11 @@ require PVE::Storage::Plugin;
         return 0;
     };
     *PVE::ProcFSTools::parse_proc_mounts = sub { return [@MOUNTS] };
+    *PVE::Storage::config = sub { return $PVE::Storage::CONFIG //= { ids => {} } };
     *PVE::Cluster::get_nodelist = sub { return ['pve1', 'pve2'] };
 }
 $Trinas::Mount::LOCK_DIR = tempdir(CLEANUP => 1);
+$Trinas::Users::NODES = tempdir(CLEANUP => 1);
 
 # scfg gives a storage's configuration as it is after check_config, with a path of its own.
 sub scfg {

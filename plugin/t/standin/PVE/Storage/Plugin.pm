@@ -1,7 +1,7 @@
 package PVE::Storage::Plugin;
 
 # Stand-in for the base class of storage plugins: signatures and results of its methods as far as the
-# plugin relies on them, over plain files.
+# plugin relies on them, over plain files. It must refuse what the real one refuses: see refusals.t.
 
 use strict;
 use warnings;
@@ -43,11 +43,19 @@ sub init {
 }
 
 sub get_vtype_subdirs { return $subdirs }
-sub check_config { my (undef, undef, $config) = @_; return {%$config} }
+
+sub check_config {
+    my ($class, $storeid, $config, $create) = @_;
+    for my $key (grep { $_ ne 'type' } keys %$config) {
+        my $option = $class->options()->{$key} or die "unexpected property '$key'\n";
+        die "can't change value of fixed parameter '$key'\n" if $option->{fixed} && !$create;
+    }
+    return { %$config, type => $class->type() };
+}
 
 sub parse_volume_id {
     my ($volid) = @_;
-    return $volid =~ m/^([^:]+):(.+)$/ ? ($1, $2) : die "unable to parse volume ID '$volid'\n";
+    return $volid =~ m/^([a-z][a-z0-9_.-]*[a-z0-9]):(.+)$/i ? ($1, $2) : die "unable to parse volume ID '$volid'\n";
 }
 
 sub get_subdir {
@@ -62,14 +70,24 @@ sub guest_volume_vtype {
     return $format eq 'subvol' ? 'ct-vol' : $name =~ m/^vm-\d+-state-/ ? 'vm-state' : 'vm-vol';
 }
 
+sub format_of {
+    my ($file) = @_;
+    die "'$file' is a snapshot's file\n" if $API >= 12 && $file =~ m/^snap-.*\.qcow2$/;
+    return $file =~ m!^[^/\s]+\.(raw|qcow2|vmdk|subvol)$! ? "$1" : die "unable to parse volume filename '$file'\n";
+}
+
+my %ending = (iso => qr/\.(?:iso|img)/, vztmpl => qr/\.tar\.(?:gz|xz|zst)/, backup => qr/\.(?:tar|vma)(?:\.(?:gz|lzo|zst))?/,
+    snippets => qr/./, import => qr/\.(?:ova|ovf|qcow2|raw|vmdk)/);
+
 sub parse_volname {
     my ($class, $volname) = @_;
-    if ($volname =~ m!^(\d+/[^/]+)?/?(\d+)/([^/]+\.(raw|qcow2|vmdk|subvol))$!) {
-        my ($base, $vmid, $name, $format) = ($1, $2, $3, $4);
-        return ($class->guest_volume_vtype($format, $name), $name, $vmid, $base ? split('/', $base) : (undef, undef),
+    if (my ($base_vmid, $base, $vmid, $name) = $volname =~ m!^(?:(\d+)/([^/]+)/)?(\d+)/([^/]+)$!) {
+        my ($format) = map { format_of($_) } $name, $base // ();
+        return ($class->guest_volume_vtype($format, $name), $name, $vmid, $base, $base_vmid,
             index($name, 'base-') == 0 ? 'base-' : undef, $format);
     }
-    return ($1, $2, undef, undef, undef, undef, 'raw') if $volname =~ m!^(iso|vztmpl|backup|snippets|import)/([^/]+)$!;
+    my ($vtype, $file) = $volname =~ m!^(iso|vztmpl|backup|snippets|import)/([^/]+)$!;
+    return ($vtype, $file, undef, undef, undef, undef, 'raw') if $vtype && $file =~ m/$ending{$vtype}$/;
     die "unable to parse directory volume name '$volname'\n";
 }
 
@@ -78,7 +96,7 @@ sub filesystem_path {
     my ($vtype, $name, $vmid, $format) = ($class->parse_volname($volname))[0 .. 2, 6];
     die "can't snapshot this image format\n" if defined($snapname) && $format ne 'qcow2';
     $name = "snap-$snapname-$name" if $snapname && $snapname ne 'current' && $scfg->{'snapshot-as-volume-chain'};
-    my $path = $class->get_subdir($scfg, $vtype) . ($volname =~ m/^\d/ ? "/$vmid" : '') . "/$name";
+    my $path = $class->get_subdir($scfg, $vtype) . (defined($vmid) ? "/$vmid" : '') . "/$name";
     return wantarray ? ($path, $vmid, $vtype) : $path;
 }
 
@@ -86,10 +104,11 @@ sub path { my ($class, $scfg, $volname, $storeid, $snapname) = @_; return $class
 sub map_volume { my ($class, $storeid, $scfg, $volname, $snapname) = @_; return scalar($class->path($scfg, $volname, $storeid, $snapname)) }
 
 sub find_free_diskname {
-    my ($class, $storeid, $scfg, $vmid, $format) = @_;
-    my %taken = map { $_->{volid} => 1 } @{ $class->list_images($storeid, $scfg, $vmid) };
-    my ($free) = grep { !$taken{"$storeid:$vmid/$_"} } map { "vm-$vmid-disk-$_.$format" } 0 .. 9;
-    return $free;
+    my ($class, $storeid, $scfg, $vmid, $format, $with_extension) = @_;
+    my $extension = $with_extension ? ".$format" : '';
+    my %taken = map { $_->{volid} =~ m/(?:vm|base)-$vmid-disk-(\d+)\Q$extension\E/ ? ($1 => 1) : () } @{ $class->list_images($storeid, $scfg, $vmid) };
+    my ($free) = grep { !$taken{$_} } 0 .. keys(%taken);
+    return "vm-$vmid-disk-$free$extension";
 }
 
 # A directory's, for the formats that the plugin has.
@@ -115,10 +134,18 @@ sub put {
     return;
 }
 
+# vacant returns the path for a new file of a guest.
+sub vacant {
+    my ($class, $scfg, $vmid, $name) = @_;
+    my $path = $class->get_subdir($scfg, 'images') . "/$vmid/$name";
+    return -e $path ? die "'$path' already exists\n" : $path;
+}
+
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $fmt, $name, $size) = @_;
-    $name //= "vm-$vmid-disk-0.$fmt";
-    put("$scfg->{path}/images/$vmid/$name", 1024 * $size);
+    $name ||= $class->find_free_diskname($storeid, $scfg, $vmid, $fmt, 1);
+    die "illegal name '$name' - wrong extension for format\n" if format_of($name) ne $fmt;
+    put(vacant($class, $scfg, $vmid, $name), 1024 * $size);
     return "$vmid/$name";
 }
 
@@ -134,8 +161,12 @@ sub chattr {
 
 sub create_base {
     my ($class, $storeid, $scfg, $volname) = @_;
-    (my $base = $volname) =~ s!/vm-!/base-!;
-    rename($class->filesystem_path($scfg, $volname), $class->filesystem_path($scfg, $base)) or die "rename: $!\n";
+    my ($name, $vmid, $is_base) = ($class->parse_volname($volname))[1, 2, 5];
+    die "create_base not possible with '$volname'\n" if $is_base || !defined($vmid);
+    $name =~ s/^vm-/base-/;
+    my $base = "$vmid/$name";
+    rename($class->filesystem_path($scfg, $volname), vacant($class, $scfg, $vmid, $name)) or die "rename: $!\n";
+    chmod(0444, scalar($class->filesystem_path($scfg, $base)));
     chattr('+i', scalar($class->filesystem_path($scfg, $base)));
     return $base;
 }
@@ -149,7 +180,8 @@ sub free_image {
 
 sub rename_volume {
     my ($class, $scfg, $storeid, $volname, $vmid, $name) = @_;
-    my $new = $class->filesystem_path($scfg, "$vmid/$name");
+    $name ||= $class->find_free_diskname($storeid, $scfg, $vmid, ($class->parse_volname($volname))[6], 1);
+    my $new = vacant($class, $scfg, $vmid, $name);
     File::Path::make_path($new =~ m!^(.*)/!);
     rename($class->filesystem_path($scfg, $volname), $new) or die "rename: $!\n";
     return "$storeid:$vmid/$name";
@@ -157,13 +189,16 @@ sub rename_volume {
 
 sub volume_resize {
     my ($class, $scfg, $storeid, $volname, $size, $running) = @_;
+    die "can't resize this image format\n" if $volname !~ m/\.(?:raw|qcow2)$/;
     return 1 if $running;
+    die "resize: cannot shrink\n" if $size < (-s $class->filesystem_path($scfg, $volname) || 0);
     truncate($class->filesystem_path($scfg, $volname), $size) or die "resize: $!\n";
     return;
 }
 
 sub volume_snapshot {
     my ($class, $scfg, $storeid, $volname, $snap) = @_;
+    die "can't snapshot this image format\n" if $volname !~ m/\.qcow2$/;
     return if !$scfg->{'snapshot-as-volume-chain'};
     $class->rename_snapshot($scfg, $storeid, $volname, 'current', $snap);
     put(scalar($class->filesystem_path($scfg, $volname)), 0);
@@ -175,6 +210,7 @@ sub volume_snapshot_rollback { die "can't roll back\n" }
 # Of a guest that runs QEMU has emptied the file.
 sub volume_snapshot_delete {
     my ($class, $scfg, $storeid, $volname, $snap, $running) = @_;
+    die "can't delete snapshot for this image format\n" if $volname !~ m/\.qcow2$/;
     return if !$running || !$scfg->{'snapshot-as-volume-chain'};
     my $path = $class->filesystem_path($scfg, $volname, $snap);
     unlink($path) or die "unlink '$path' failed - $!\n";
@@ -191,9 +227,15 @@ if ($API >= 12) {
     };
 }
 
+sub clone_image {
+    my ($class, $scfg, $storeid, $volname, $vmid, $snap) = @_;
+    my ($name, $owner, $is_base) = ($class->parse_volname($volname))[1, 2, 5];
+    die "clone_image only works on base images\n" if $snap || !$is_base;
+    return "$owner/$name/" . alloc_image($class, $storeid, $scfg, $vmid, 'qcow2', undef, 1);
+}
+
 # Those that the tests look at only for whether they are called.
 sub list_volumes { return [] }
-sub clone_image { return '100/base-100-disk-1.raw/101/vm-101-disk-0.qcow2' }
 sub volume_rollback_is_possible { return 1 }
 sub volume_snapshot_info { return {} }
 sub prune_backups { my ($class, $scfg, $storeid, undef, $vmid) = @_; return $class->list_volumes($storeid, $scfg, $vmid, ['backup']) }
@@ -210,7 +252,7 @@ sub volume_export_formats {
 
 sub volume_export {
     my ($class, $scfg, $storeid, $fh, $volname, $format, $snapshot) = @_;
-    die "volume export format $format not available for $class\n" if defined($snapshot);
+    die "volume export format $format not available for $class\n" if defined($snapshot) || $format ne 'raw+size';
     my $path = $class->path($scfg, $volname, $storeid);
     open(my $in, '<', $path) or die "$path: $!\n";
     syswrite($fh, pack('Q<', -s $in));
@@ -221,12 +263,19 @@ sub volume_export {
 }
 
 sub volume_import {
-    my ($class, $scfg, $storeid, $fh, $volname) = @_;
+    my ($class, $scfg, $storeid, $fh, $volname, $stream, undef, undef, undef, $allow_rename) = @_;
     my ($vtype, $name, $vmid, undef, undef, undef, $format) = $class->parse_volname($volname);
+    die "cannot import format $stream into a file of format $format\n" if $stream ne "$format+size";
+    my $exists = -e $class->filesystem_path($scfg, $volname);
+    die "'$volname' already exists\n" if $exists && !($allow_rename && defined($vmid));
     sysread($fh, my $size, 8) == 8 or die "import: no size found in export header, aborting.\n";
     $size = int((unpack('Q<', $size) + 1023) / 1024);
+    if (defined($vmid)) {
+        my $got = $class->alloc_image($storeid, $scfg, $vmid, $format, $exists ? undef : $name, $size);
+        die "unexpected allocated name '$got'\n" if !$exists && $got ne $volname;
+        $volname = $got;
+    }
     my $path = $class->filesystem_path($scfg, $volname);
-    defined($vmid) ? $class->alloc_image($storeid, $scfg, $vmid, $format, $name, $size) : put($path, 0);
     open(my $out, '>', $path) or die "$path: $!\n";
     while (sysread($fh, my $data, 65536)) {
         syswrite($out, $data);

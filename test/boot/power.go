@@ -21,7 +21,9 @@ const (
 	// bootGap is how long the first node is alone. It is above the two minutes for which the agent can hold the boot back.
 	bootGap = 130 * time.Second
 	// waitedAtShutdown succeeds on a node that has waited for other nodes' guests. A container has no console.
-	waitedAtShutdown = "journalctl -q -b -1 -u trinas-shutdown | grep 'before this node shuts down: guests on .* use volume vms'"
+	waitedAtShutdown = "journalctl -q -b -1 -u trinas-shutdown | grep 'before this node shuts down'"
+	// awaitedAnnounced also needs trinas-announce.service on the slow guest's node.
+	awaitedAnnounced = waitedAtShutdown + " | grep 'guests on .* use volume vms.* is still stopping its guests'"
 )
 
 func (t *trial) power(ctx context.Context) error {
@@ -145,7 +147,7 @@ func (t *trial) bootOthers(ctx context.Context, withGuest []*lab.Machine) error 
 		}
 	}
 	for _, m := range t.nodes {
-		if _, err := m.Run(ctx, "sh", "-c", waitedAtShutdown); err == nil {
+		if _, err := m.Run(ctx, "sh", "-c", awaitedAnnounced); err == nil {
 			return nil
 		}
 	}

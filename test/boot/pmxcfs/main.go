@@ -1,5 +1,5 @@
 // Command pmxcfs stands in for Proxmox's cluster file system: a mount by FUSE at /etc/pve of a folder that outlives it, and the
-// socket that Proxmox's commands ask (PVE::IPCC, by libqb). Machines may share that folder. It is read-only while its
+// socket that Proxmox's commands ask (PVE::IPCC, by libqb). Machines may share its directory. It is read-only while its
 // file .members shows no quorum.
 //
 // As the real one it can hang in two ways: stopped (SIGSTOP) it takes no requests; after SIGUSR1 it takes them and answers none, so

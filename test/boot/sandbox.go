@@ -55,7 +55,7 @@ func (t *trial) sandbox(ctx context.Context) error {
 const runByHand = `set -ex
 systemctl stop trinas.socket trinas.service
 trinas agent >/run/by-hand.log 2>&1 &
-until trinas health >/dev/null 2>&1; do sleep 0.2; done
+timeout 60 sh -c 'until trinas node ok-to-stop n1 >/dev/null 2>&1; do sleep 0.2; done'
 trinas volume create by-hand
 until test -n "$(find /srv/trinas/volumes -user root)"; do sleep 0.2; done
 kill $!

@@ -34,7 +34,10 @@ const (
 
 func TestMain(m *testing.M) {
 	flag.Bool("update", false, "rewrite the traces in "+tracedPage+", and "+digestsFile)
-	debug.SetGCPercent(400) // simulated disks and messages are garbage at once
+	// Simulated disks and messages are garbage at once. test/seeded sets GOGC=off, because a collection reorders goroutines.
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
 	os.Exit(m.Run())
 }
 

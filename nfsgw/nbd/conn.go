@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/nfsgw/internal/workers"
 	"trinas/nfsgw/turn"
 
 	"golang.org/x/sys/unix"
@@ -81,6 +82,7 @@ type Conn struct {
 	requests       sync.WaitGroup
 	working        atomic.Int32 // the number of requests in the backend
 	turn           turn.Turn
+	workers        workers.Pool
 	serialRequests int        // consecutive requests that arrived one at a time; owned by the reader
 	ended          chan error // receives the reason why reading has stopped
 	out            output

@@ -18,7 +18,7 @@ type request struct {
 
 	extents Extents
 	head    [errorBytes]byte // a reply without data
-	run     func()           // serve, bound once so that starting a goroutine does not allocate
+	run     func()           // serve, bound once so that passing it to a worker does not allocate
 }
 
 // statusBytes is the buffer size for a reply to BLOCK_STATUS. If the extents do not fit, the client
@@ -29,6 +29,7 @@ const statusBytes = 32 << 10
 // turn passes to another goroutine, it returns without a report.
 func (c *Conn) readLoop() {
 	if err := c.receive(); err != errTurnPassed {
+		c.workers.Release()
 		c.ended <- err
 	}
 }
@@ -60,7 +61,7 @@ func (c *Conn) receive() error {
 		c.requests.Add(1)
 		if !c.shouldServeInline() {
 			c.working.Add(1)
-			go r.run()
+			c.workers.Go(r.run)
 		} else if !c.serveInline(r) {
 			return errTurnPassed
 		}

@@ -11,11 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/nfsgw/internal/workers"
 	"trinas/nfsgw/turn"
 )
 
 // conn is one client's connection. It is owned by the goroutine that currently reads it (see
-// turn.go). That goroutine serves each request inline, or starts a goroutine for it. At the end it
+// turn.go). That goroutine serves each request inline, or passes it to a worker. At the end it
 // waits for all requests and closes the connection.
 type conn struct {
 	server       *Server
@@ -41,6 +42,7 @@ type conn struct {
 	gone           atomic.Bool // the connection is closed, and replies are discarded
 	requests       sync.WaitGroup
 	turn           turn.Turn
+	workers        workers.Pool
 	in             recordReader // used only by the goroutine that holds the turn
 	serialRequests int          // consecutive requests that arrived one at a time; owned by the reader
 	retransmits    retransmits
@@ -98,6 +100,7 @@ func (c *conn) setLimits(at *side, sh *share) {
 // closes the connection and waits for its requests.
 func (c *conn) readLoop() {
 	if err := c.read(); err != errTurnPassed {
+		c.workers.Release()
 		c.end(err)
 	}
 }
@@ -195,7 +198,7 @@ func (c *conn) read() error {
 		case r.program == nil:
 			c.send(r)
 		case !c.shouldServeInline():
-			go r.run()
+			c.workers.Go(r.run)
 		case !c.serveInline(r):
 			return errTurnPassed
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -145,6 +146,12 @@ func TestTransport_Bounds(t *testing.T) {
 	})
 	close(release)
 	two.seen.await(t, "the rest", func() bool { return len(two.seen.raft) == sent+1 })
+	// The sender subtracts a batch after its write has returned, which can be after the delivery.
+	for end, empty := time.Now().Add(time.Minute), false; !empty && time.Now().Before(end); runtime.Gosched() {
+		q.mu.Lock()
+		empty = q.bytes == 0
+		q.mu.Unlock()
+	}
 	if one.Send(2, []Message{appMessage(1, data)}) {
 		t.Error("dropped though all was delivered")
 	}

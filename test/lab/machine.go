@@ -63,7 +63,7 @@ mkdir -p /sys/fs/cgroup/$net
 echo $$ >/sys/fs/cgroup/$net/cgroup.procs
 mount -t overlay overlay -o lowerdir=$tree,upperdir=$dir/upper,workdir=$dir/work $dir/root
 mount -o loop $dir/data.ext4 $dir/data
-mkdir -p $dir/../shared
+mkdir -p $(dirname $dir)/shared
 exec unshare --time --boottime=-$uptime \
     systemd-nspawn --boot --quiet --register=no --keep-unit --console=pipe --machine=$name \
     --capability=CAP_SYS_RESOURCE \

@@ -17,6 +17,9 @@ type Disk struct {
 	Socket   string `json:"socket"`             // a Unix socket
 	Export   string `json:"export"`             // the export's name there
 	Inactive bool   `json:"inactive,omitempty"` // the image is not active on this node, so the export is not writable
+
+	// WriteBackExport is the same image behind a write cache. Its client must flush, and may have only one connection.
+	WriteBackExport string `json:"writeback_export,omitempty"`
 }
 
 // Reopened is the answer to POST /v1/volumes/NAME/disk/reopen.

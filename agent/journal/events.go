@@ -432,6 +432,27 @@ func serviceEvents() []Event {
 			Next: "Follow the message, then run systemctl restart trinas.",
 		},
 		{
+			Name: "write-cache-missing", ID: "470a51c3cbf54055865bed22825e45de", Level: slog.LevelWarn,
+			Text:    "A guest's disk has no write cache",
+			Meaning: "The agent could not create the cache's file. The disk works, and each write waits for a majority.",
+			Next:    "Free space in /run. The disk gets its cache at the guest's next start or live migration.",
+			Every:   time.Minute,
+		},
+		{
+			Name: "write-cache-dropped", ID: "5e38757c782a45be8753ea3f6e259f5e", Level: slog.LevelWarn,
+			Text: "A guest has ended without flushing its disk",
+			Meaning: "Its process crashed or was killed while writes were in its write cache. They may be missing, " +
+				"as after a power cut. Everything that the guest had flushed is stored.",
+			Next: "Start the guest, and let its file systems recover.",
+		},
+		{
+			Name: "write-cache-lost", ID: "02f8d42c20934b4d90e4bb056786f48b", Level: slog.LevelError,
+			Text: "A running guest's unflushed writes are lost",
+			Meaning: "This node was fenced, the disk was detached, or the cache's file in /run was removed or damaged. " +
+				"The guest gets I/O errors instead of older data. Everything that it had flushed is stored.",
+			Next: "Stop the guest that has this process ID in qm list. Start it again, unless it runs on another node.",
+		},
+		{
 			Name: "nbd-crowded", ID: "8bf1b5ce52624e439248fd83d3fb62c1", Level: slog.LevelWarn,
 			Text: "Too many connections to guests' disks at once",
 			Meaning: "Connections that have requested no disk are closed first. After that, new ones are " +

@@ -168,4 +168,6 @@ func (e emitter) disks(f *drive.Stats) {
 	e.counter("trinas_nbd_read_bytes_total", "Bytes that guests have read of disks over NBD.", float64(f.ReadBytes))
 	e.counter("trinas_nbd_written_bytes_total", "Bytes that guests have written to disks over NBD.", float64(f.WrittenBytes))
 	e.gauge("trinas_nbd_connections", "Connections to guests' disks over NBD.", float64(f.Connections))
+	e.gauge("trinas_nbd_write_caches", "Disks of guests that have a write cache.", float64(f.WriteCaches))
+	e.gauge("trinas_nbd_write_cache_bytes", "Memory of the cached writes that a majority may not have yet.", float64(f.WriteCacheBytes))
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"trinas/nfsgw/internal/writecache"
 	"trinas/nfsgw/nbd"
 	"trinas/replica"
 	"trinas/replica/volume"
@@ -84,10 +85,13 @@ func (d *disk) open(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := d.findCache(); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	i.disks[d] = struct{}{}
 	if d.writable {
-		delete(s.away, holderID{i.id, d.conn.peer})
+		delete(s.away, d.holder())
 	}
 	s.mu.Unlock()
 	if d.writable {
@@ -148,7 +152,10 @@ func (d *disk) prepareChange(ctx context.Context) error {
 		return nbd.ErrNoReply
 	}
 	err := d.attach(ctx)
-	if err == nil || errors.Is(err, replica.ErrNotActive) || errors.Is(err, nbd.ErrNoExport) {
+	if errors.Is(err, replica.ErrNotActive) {
+		return errors.Join(err, writecache.ErrFenced)
+	}
+	if err == nil || errors.Is(err, nbd.ErrNoExport) {
 		return err
 	}
 	return nbd.ErrNoReply // the next connection attaches at once, and is told why it cannot

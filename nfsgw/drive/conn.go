@@ -2,6 +2,7 @@ package drive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -66,26 +67,43 @@ func (c *conn) Info(ctx context.Context, name string) (nbd.Info, error) {
 	if err != nil || r != unknown {
 		return f.info(r == readOnly), err
 	}
-	export, info, err := c.Open(ctx, name)
+	d, err := c.openDisk(ctx, name)
 	if err != nil {
 		return nbd.Info{}, err
 	}
-	return info, export.(*disk).close(true)
+	return d.info(!d.writable), d.close(true)
 }
 
 // Open opens an image, for writing where it is active on this node.
 func (c *conn) Open(ctx context.Context, name string) (nbd.Export, nbd.Info, error) {
 	defer c.beginOpen(name)()
-	f, err := c.server.find(ctx, name)
+	d, err := c.openDisk(ctx, name)
 	if err != nil {
 		return nil, nbd.Info{}, err
+	}
+	info := d.info(!d.writable)
+	if d.cache == nil {
+		return d, info, nil
+	}
+	cached, err := d.cache.Connect(ctx, d, d.writeBack)
+	if err != nil {
+		return nil, nbd.Info{}, errors.Join(err, d.Close())
+	}
+	info.MultiConn = false
+	return cachedDisk{cached, d}, info, nil
+}
+
+func (c *conn) openDisk(ctx context.Context, name string) (*disk, error) {
+	f, err := c.server.find(ctx, name)
+	if err != nil {
+		return nil, err
 	}
 	d := &disk{server: c.server, conn: c, image: c.server.hold(f.imageID), found: f, closed: make(chan struct{})}
 	if err := d.open(ctx); err != nil {
 		c.server.release(d.image)
-		return nil, nbd.Info{}, err
+		return nil, err
 	}
-	return d, d.info(!d.writable), nil
+	return d, nil
 }
 
 // imageID names an image for as long as there is one.
@@ -144,6 +162,7 @@ type found struct {
 	name         string // the export's
 	volume, path string
 	size         int64
+	writeBack    bool // the name asks for a write cache
 }
 
 // Name is the export's name of the image at path from a volume's root.
@@ -160,7 +179,8 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 	refuse := func(format string, a ...any) (found, error) {
 		return found{}, fmt.Errorf("%w as %s: %s", nbd.ErrNoExport, name, fmt.Sprintf(format, a...))
 	}
-	vol, path, _ := strings.Cut(name, "/")
+	plain, writeBack := strings.CutPrefix(name, WriteBackPrefix)
+	vol, path, _ := strings.Cut(plain, "/")
 	names := volume.SplitPath(string(text.ParseName(path)))
 	exports := s.node.Exports()
 	at := slices.IndexFunc(exports, func(e Export) bool { return e.Name == vol })
@@ -170,7 +190,7 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 	case at < 0:
 		return refuse("there is no such volume")
 	}
-	f := found{name: name, volume: vol, path: strings.Join(names, "/")}
+	f := found{name: name, volume: vol, path: strings.Join(names, "/"), writeBack: writeBack}
 	f.vol = exports[at].ID
 	file, err := volume.ClientOf(s.node.Do, f.vol).Find(ctx, f.path)
 	switch {
@@ -192,7 +212,7 @@ const sectorBytes = 512
 // assumes: the rest reads as zeros, and writing it makes the file longer.
 func (f *found) info(readOnly bool) nbd.Info {
 	size := (f.size + sectorBytes - 1) / sectorBytes * sectorBytes
-	info := nbd.Info{Size: size, ReadOnly: readOnly, MultiConn: true, MinBlock: sectorBytes, PreferredBlock: 4096, MaxPayload: volume.MaxIOBytes}
+	info := nbd.Info{Size: size, ReadOnly: readOnly, MultiConn: !f.writeBack, MinBlock: sectorBytes, PreferredBlock: 4096, MaxPayload: volume.MaxIOBytes}
 	if size != f.size {
 		info.MinBlock = 1 // for clients that want to end at the file's last byte
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/nfsgw/internal/inflight"
+	"trinas/nfsgw/internal/writecache"
 	"trinas/nfsgw/nbd"
 	"trinas/replica"
 	replicadisk "trinas/replica/disk"
@@ -26,7 +27,10 @@ type disk struct {
 	attached atomic.Bool   // sender has its attachment
 	sender   volume.Sender // of what it writes
 	closed   chan struct{}
+	cache    *writecache.Cache // in front of it, or nil
 }
+
+func (d *disk) holder() holderID { return holderID{d.imageID, d.conn.peer} }
 
 // A write becomes a log entry where it was received.
 const _ = uint(nbd.Headroom - volume.MaxHeaderBytes)
@@ -213,8 +217,8 @@ func (d *disk) close(done bool) error {
 	if d.stage.Load() == changing {
 		delete(s.settled, d.imageID)
 	}
-	if d.writable && !done && !d.hasSuccessor() {
-		s.away[holderID{d.imageID, d.conn.peer}] = true
+	if d.writable && (!done || d.cache != nil && d.cache.IsDirty()) && !d.hasSuccessor() {
+		s.away[d.holder()] = true
 	}
 	s.mu.Unlock()
 	s.release(d.image)
@@ -276,6 +280,8 @@ func outcome(e volume.Errno) error {
 		return nil
 	case volume.EDETACHED: // another connection has taken this one's place
 		return nbd.ErrNoReply
+	case volume.EFENCED:
+		return writecache.ErrFenced
 	case volume.ENOSPC, volume.EDQUOT, volume.EFBIG:
 		return syscall.Errno(e)
 	}

@@ -2,13 +2,14 @@
 // QEMU can access a guest's disk without the kernel's NFS client. The export VOLUME/PATH is the
 // file at PATH, relative to the volume's root. nfsgw/DESIGN.md has the rules for resent requests.
 //
-// It must never report success before the volume has, never turn a temporary failure into an error,
-// and never write to an image that is not active on this node.
+// It must never report success before the volume has, unless the client has asked for a write cache. It must never
+// turn a temporary failure into an error, and never write to an image that is not active on this node.
 //
 // Floor 4.
 package drive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"trinas/nfsgw/internal/inflight"
+	"trinas/nfsgw/internal/writecache"
 	"trinas/nfsgw/nbd"
 	"trinas/replica"
 	"trinas/replica/volume"
@@ -55,6 +57,10 @@ type Options struct {
 	// HoldersFile keeps the holders of images across a restart; "": they are forgotten. It belongs on a tmpfs.
 	HoldersFile string
 
+	// CacheBytes bounds the memory of all write caches (64 MiB). Their files are beside HoldersFile; without that,
+	// nothing is cached.
+	CacheBytes int64
+
 	Log *slog.Logger // nil: nothing is logged
 }
 
@@ -66,6 +72,8 @@ type Server struct {
 	calls    sync.Pool // *call
 	counters counters
 	inflight inflight.Table
+
+	cacheBudget writecache.Budget
 
 	ctx     context.Context // ends all connections at once
 	end     context.CancelFunc
@@ -79,6 +87,7 @@ type Server struct {
 	images    map[imageID]*image // those with connections
 	settled   map[imageID]bool   // no connection that has ended has changes in flight
 	away      map[holderID]bool  // holders whose connection the server has ended
+	caches    map[holderID]*writecache.Cache
 
 	saving sync.Mutex // of HoldersFile; before mu
 }
@@ -98,6 +107,7 @@ func New(node Node, opt Options) *Server {
 	s := &Server{
 		node: node, opt: opt, nbd: nbd.NewServer(opt.NBD),
 		conns: map[*conn]struct{}{}, images: map[imageID]*image{}, settled: map[imageID]bool{}, away: map[holderID]bool{},
+		caches: map[holderID]*writecache.Cache{}, cacheBudget: writecache.Budget{LimitBytes: cmp.Or(opt.CacheBytes, 64<<20)},
 	}
 	s.loadHolders()
 	s.ctx, s.end = context.WithCancel(context.Background())
@@ -212,6 +222,7 @@ func (s *Server) Shutdown(ctx context.Context) (err error) {
 	}
 	s.end()
 	<-done
+	s.closeCaches()
 	return err
 }
 

@@ -20,6 +20,7 @@ type Holder struct {
 	Volume    volume.ID     `json:"volume"`
 	File      volume.FileID `json:"file"`
 	Connected bool          `json:"-"`
+	Cached    bool          `json:"cached,omitempty"` // it has a write cache
 }
 
 type holderID struct {
@@ -50,12 +51,13 @@ func (s *Server) holders(wanted func(imageID) bool) (all []Holder) {
 		}
 		for d := range i.disks {
 			if d.writable && !d.conn.Left() {
-				connected[holderID{id, d.conn.peer}] = true
+				connected[d.holder()] = true
 			}
 		}
 	}
+	s.removeUnownedCaches()
 	for h, is := range connected {
-		all = append(all, Holder{Process: h.Process, Volume: h.vol, File: h.file, Connected: is})
+		all = append(all, Holder{Process: h.Process, Volume: h.vol, File: h.file, Connected: is, Cached: s.caches[h] != nil})
 	}
 	slices.SortFunc(all, func(a, b Holder) int { return cmp.Compare(a.PID, b.PID) })
 	return all
@@ -84,8 +86,10 @@ func (s *Server) IfUnheld(ctx context.Context, vol volume.ID, file volume.FileID
 
 // Forget is told that a holder without a connection has closed the file, which the server cannot see.
 func (s *Server) Forget(vol volume.ID, file volume.FileID, pid int) {
+	closed := func(h holderID) bool { return h.imageID == imageID{vol, file} && h.PID == pid && s.away[h] }
+	s.discardCaches(errors.New("the disk was detached"), closed)
 	s.mu.Lock()
-	maps.DeleteFunc(s.away, func(h holderID, _ bool) bool { return h.imageID == imageID{vol, file} && h.PID == pid })
+	maps.DeleteFunc(s.away, func(h holderID, _ bool) bool { return closed(h) })
 	s.mu.Unlock()
 	s.saveHolders()
 }
@@ -112,6 +116,9 @@ func (s *Server) saveHolders() {
 
 // loadHolders reads what an earlier run has saved.
 func (s *Server) loadHolders() {
+	if s.opt.HoldersFile == "" {
+		return
+	}
 	var saved []Holder
 	data, err := os.ReadFile(s.opt.HoldersFile)
 	if err == nil {
@@ -120,7 +127,12 @@ func (s *Server) loadHolders() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.opt.Log.Debug("cannot read which processes have images open", "err", err)
 	}
+	cached := map[holderID]bool{}
 	for _, h := range saved {
-		s.away[holderID{imageID{h.Volume, h.File}, h.Process}] = true
+		id := holderID{imageID{h.Volume, h.File}, h.Process}
+		if s.away[id] = true; h.Cached {
+			cached[id] = true
+		}
 	}
+	s.loadCaches(cached)
 }

@@ -2,7 +2,9 @@ package drive
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"strconv"
@@ -30,28 +32,32 @@ func peerOf(nc net.Conn) (p Process) {
 	}
 	_ = raw.Control(func(fd uintptr) { // it fails only on a closed connection
 		if cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			p = running(int(cred.Pid))
+			p, _ = running(int(cred.Pid))
 		}
 	})
 	return p
 }
 
 // running returns the process with that ID, the zero Process if there is none or it has ended.
-func running(pid int) Process {
+func running(pid int) (Process, error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return Process{}
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH) {
+		return Process{}, nil
 	}
 	const state, startTime = 0, 19 // fields 3 and 22 of proc_pid_stat(5), counted from behind the name
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) <= startTime || fields[state] == "Z" {
-		return Process{}
+		return Process{}, err
 	}
 	started, err := strconv.ParseUint(fields[startTime], 10, 64)
 	if err != nil {
-		return Process{}
+		return Process{}, err
 	}
-	return Process{PID: pid, Started: started}
+	return Process{PID: pid, Started: started}, nil
 }
 
-func (p Process) runs() bool { return p.PID != 0 && running(p.PID) == p }
+// runs is true in doubt, as when the agent has too many files open: a process that has ended loses its write cache.
+func (p Process) runs() bool {
+	now, err := running(p.PID)
+	return p.PID != 0 && (err != nil || now == p)
+}

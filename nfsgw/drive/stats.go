@@ -11,7 +11,9 @@ import (
 type Stats struct {
 	Reads, Writes, Zeros    latency.Counts // Zeros: discards, too
 	ReadBytes, WrittenBytes uint64
-	Connections             int // now
+	Connections             int   // now
+	WriteCaches             int   // now: one for each disk of a running process that has asked for one
+	WriteCacheBytes         int64 // their memory
 }
 
 // kind is a type of request that has its own counters.
@@ -32,9 +34,11 @@ type counters struct {
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.removeUnownedCaches()
 	c := &s.counters
 	return Stats{Reads: c.took[reads].Counts(), Writes: c.took[writes].Counts(), Zeros: c.took[zeroing].Counts(),
-		ReadBytes: c.bytes[reads].Load(), WrittenBytes: c.bytes[writes].Load(), Connections: len(s.conns)}
+		ReadBytes: c.bytes[reads].Load(), WrittenBytes: c.bytes[writes].Load(), Connections: len(s.conns),
+		WriteCaches: len(s.caches), WriteCacheBytes: s.cacheBudget.UsedBytes()}
 }
 
 // count notes a request that was carried out.

@@ -49,6 +49,7 @@ func (d *daemon) newDisks(node *replica.Node) *drive.Server {
 			d.gateway.CountFile(vol, file, write, bytes, took)
 		},
 		HoldersFile: d.holdersFile(),
+		CacheBytes:  d.config.Memory.Share(4, 128*config.MiB),
 		Log:         d.log.With("node", node.Name()),
 	})
 }
@@ -135,7 +136,8 @@ func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, e
 	defer cancel()
 	state, err := node.ImageState(ctx, volume, path) // after an error, the NBD connection reports the cause
 	inactive := err == nil && !state.Stale && !slices.Contains(state.Writers, node.Name())
-	return control.Disk{Socket: d.diskPath, Export: drive.Name(volume, path), Inactive: inactive}, nil
+	export := drive.Name(volume, path)
+	return control.Disk{Socket: d.diskPath, Export: export, WriteBackExport: drive.WriteBackPrefix + export, Inactive: inactive}, nil
 }
 
 // Reopen closes the connections to an image.

@@ -30,7 +30,7 @@ type deferral struct {
 
 // Claim activates an image, and cancels a deferred deactivation of it.
 func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
-	if err := n.keepActive(ctx, volumeName, path); err != nil {
+	if err := n.prepareClaim(ctx, volumeName, path); err != nil {
 		return false, err
 	}
 	return n.base.Claim(ctx, volumeName, path)
@@ -38,20 +38,31 @@ func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool
 
 // ClaimForMigration is Claim on the target of a live migration.
 func (n *Node) ClaimForMigration(ctx context.Context, volumeName, path, sourceHost string) (already bool, err error) {
-	if err := n.keepActive(ctx, volumeName, path); err != nil {
+	if err := n.prepareClaim(ctx, volumeName, path); err != nil {
 		return false, err
 	}
 	return n.base.ClaimForMigration(ctx, volumeName, path, sourceHost)
 }
 
-// keepActive prevents the deactivation of an image in the background.
-func (n *Node) keepActive(ctx context.Context, volumeName, path string) error {
+// prepareClaim prevents the deactivation of an image in the background, and discards outdated cached writes.
+func (n *Node) prepareClaim(ctx context.Context, volumeName, path string) error {
 	n.mu.Lock()
 	if n.claimed != nil {
 		n.claimed[nameOf(volumeName, path)] = true
 	}
 	n.mu.Unlock()
-	return n.cancelDeferred(ctx, nameOf(volumeName, path))
+	if err := n.cancelDeferred(ctx, nameOf(volumeName, path)); err != nil {
+		return err
+	}
+	return n.disks.BeforeActivation(ctx, drive.Name(volumeName, path))
+}
+
+// TakeOver activates an image and fences the named nodes, after it has discarded outdated cached writes.
+func (n *Node) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
+	if err := n.disks.BeforeActivation(ctx, drive.Name(volumeName, path)); err != nil {
+		return false, err
+	}
+	return n.base.TakeOver(ctx, volumeName, path, from)
 }
 
 // Deactivate deactivates an image that has no user on this node. Otherwise that happens when the last

@@ -43,7 +43,7 @@ func TestDaemon_Disks(t *testing.T) {
 		}
 		disk, err := client.Disk(t.Context(), "vm", "/images//100/x.raw")
 		switch {
-		case want == "" && (err != nil || disk != control.Disk{Socket: socket, Export: "vm/images/100/x.raw"}):
+		case want == "" && (err != nil || disk != control.Disk{Socket: socket, Export: "vm/images/100/x.raw", WriteBackExport: "writeback:vm/images/100/x.raw"}):
 			t.Errorf("disk: %+v, %v", disk, err)
 		case want != "" && (err == nil || !strings.Contains(err.Error(), want)):
 			t.Errorf("socket %q: %+v, %v", socket, disk, err)

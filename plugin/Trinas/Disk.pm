@@ -22,7 +22,8 @@ my $RECONNECT = 4294967295; # the maximum, as there is no "forever"; after it th
 my $OPEN = 15; # the agent lets QEMU wait while there is no primary, and Proxmox abandons a start after 30 s
 
 # blockdev returns the options of QEMU's block device for a guest's disk, or nothing if QEMU is to open it
-# as a file. $options is as for qemu_blockdev_options. $path is the image's path in the volume.
+# as a file. $options is as for qemu_blockdev_options, and its key cached asks for a write cache. $path is
+# the image's path in the volume.
 #
 # A guest may migrate between a node that uses the file and one that uses NBD, because the migration
 # stream does not say how QEMU reaches a disk.
@@ -34,13 +35,18 @@ sub blockdev {
     # Proxmox rewrites a cloud-init disk while the guest has it open.
     return if $options->{hints}->{'efi-disk'} || $path =~ m!/vm-\d+-cloudinit\.!;
 
-    my ($socket, $export, $inactive) = eval { where_is($scfg, $path) };
+    my ($socket, $inactive, $export, $cached_export) = eval { where_is($scfg, $path) };
     if (my $err = $@) {
         warn "volume '$storeid:$volname' is used through the mount until the guest's next start: $err";
         return;
     }
     # A live import opens its source for writing without activating it. NBD would refuse that; the mount refuses only writes.
     return if $inactive;
+    if ($options->{cached}) {
+        warn "volume '$storeid:$volname' has no write cache until the guest's next start: upgrade trinas on this node\n"
+            if !defined($cached_export);
+        $export = $cached_export // $export;
+    }
     return {
         driver => 'nbd',
         server => { type => 'unix', path => "$socket" },
@@ -50,16 +56,17 @@ sub blockdev {
     };
 }
 
-# where_is returns the agent's NBD socket, the image's export name, and whether it is inactive on this
-# node.
+# where_is returns the agent's NBD socket, whether the image is inactive on this node, and its export
+# names: without a write cache, and with one if the agent has that.
 sub where_is {
     my ($scfg, $path) = @_;
 
     my $disk = Trinas::Agent::need($scfg, 'GET', 'disk', query => { path => $path }, level => $LEVEL, limit => $LIMIT->{disk});
     my ($socket) = ($disk->{socket} // '') =~ m!\A(/[^\x00-\x1f]{1,106})\z!;
-    my ($export) = ($disk->{export} // '') =~ m!\A([^\x00-\x1f]{1,4096})\z!;
+    my $name = qr!\A([^\x00-\x1f]{1,4096})\z!;
+    my ($export) = ($disk->{export} // '') =~ $name;
     die "the agent does not say where the disk is\n" if !defined($socket) || !defined($export);
-    return ($socket, $export, Trinas::Agent::is_true($disk->{inactive}));
+    return ($socket, Trinas::Agent::is_true($disk->{inactive}), $export, ($disk->{writeback_export} // '') =~ $name);
 }
 
 # nodes_of returns an array reference with the names of the block nodes through which a local guest
@@ -71,9 +78,10 @@ sub nodes_of {
     # A caller that knows of a running guest has loaded this module. The storage layer does not load it.
     my $ask = PVE::QemuServer::Monitor->can('mon_cmd') or return;
     my $nodes = eval {
-        my (undef, $export) = where_is($scfg, $path);
+        my (undef, undef, @exports) = where_is($scfg, $path);
+        my $export = join('|', map { quotemeta } @exports);
         my $all = $ask->($vmid, 'query-named-block-nodes', flat => JSON::true);
-        [grep { $_->{drv} eq 'nbd' && $_->{file} =~ m!\Anbd\+unix:///\Q$export\E\?socket=! } @$all];
+        [grep { $_->{drv} eq 'nbd' && $_->{file} =~ m!\Anbd\+unix:///(?:$export)\?socket=! } @$all];
     } or return;
     return [map { $_->{'node-name'} =~ m/\A([A-Za-z0-9._-]+)\z/ ? $1 : () } @$nodes];
 }

@@ -20,6 +20,7 @@ use Trinas::Transfer;
 use Trinas::Trim;
 use Trinas::Users;
 use Trinas::Volume;
+use Trinas::WriteCache;
 
 use base qw(Trinas::Transfer);
 
@@ -144,7 +145,8 @@ sub qemu_blockdev_options {
     my ($class, $scfg, $storeid, $volname, $machine_version, $options) = @_;
 
     my $path = Trinas::Snapshots::is_raw($class, $volname) ? recorded($class, $scfg, $volname, $options->{'snapshot-name'}) : undef;
-    my $disk = defined($path) ? Trinas::Disk::blockdev($scfg, $storeid, $volname, $path, $options) : undef;
+    my $cached = defined($path) && Trinas::WriteCache::is_wanted($scfg, $storeid, $volname);
+    my $disk = defined($path) ? Trinas::Disk::blockdev($scfg, $storeid, $volname, $path, { %$options, cached => $cached }) : undef;
     return $disk // $class->SUPER::qemu_blockdev_options($scfg, $storeid, $volname, $machine_version, $options);
 }
 

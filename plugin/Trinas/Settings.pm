@@ -6,8 +6,8 @@ package Trinas::Settings;
 # valid values. The error for an invalid value names the property.
 #
 # The schema has no patterns and no lengths. When Proxmox reads storage.cfg, it drops a value that does
-# not match, and the default would then select another volume. Only trinas-disks, trinas-formats and
-# trinas-mode are restricted, because their defaults work too.
+# not match, and the default would then select another volume. Only the options with a fixed set of values
+# are restricted, because their defaults work too.
 
 use strict;
 use warnings;
@@ -41,6 +41,12 @@ sub properties {
             type => 'string',
             enum => ['nbd', 'file'],
         },
+        'trinas-write-cache' => {
+            title => 'Write Cache',
+            description => "Give NBD disks with cache=writeback a write cache. Writes that a guest has not flushed can then "
+                . "be lost if it or its host crashes. Default: off. A guest changes at its next start.",
+            type => 'boolean',
+        },
         'trinas-formats' => {
             title => 'Formats',
             description => "The formats that Proxmox offers for new disks: only 'raw', which has NBD, instant snapshots "
@@ -63,7 +69,7 @@ sub properties {
 # Where the dialog shows each property. Those that need no choice are hidden, and so is format, which
 # would offer unsupported values.
 my @SHOWN = qw(content nodes disable prune-backups max-protected-backups trinas-volume trinas-mode);
-my @ADVANCED = qw(preallocation snapshot-as-volume-chain trinas-disks trinas-formats trinas-options);
+my @ADVANCED = qw(preallocation snapshot-as-volume-chain trinas-disks trinas-write-cache trinas-formats trinas-options);
 my @HIDDEN = qw(path shared content-dirs create-subdirs format bwlimit trinas-cluster);
 
 my %FIXED = map { $_ => 1 } qw(path trinas-volume trinas-mode snapshot-as-volume-chain); # once the storage is added

@@ -13,6 +13,7 @@ use File::Path;
 use JSON;
 use Test::More;
 use Trinas::FakeAgent;
+use Trinas::FakeVolume;
 use Trinas::Qemu;
 use Trinas::TestPVE qw($CLASS $REAL scfg warnings_of);
 
@@ -29,7 +30,8 @@ sub agent {
         my ($what, $path) = $url =~ m!\A/v1/volumes/vms/([^?]*)(?:\?\w+=(.*))?\z!;
         return $opt{over}->{$what}->($body) if $opt{over}->{$what};
         return (426, { error => 'too old' }) if $what =~ m/^disk/ && $header->{'trinas-level'} < 5;
-        return (200, { socket => $socket, export => 'vms/' . $path =~ s/%2F/\//gr }) if $what eq 'disk';
+        my $export = 'vms/' . ($path // '') =~ s/%2F/\//gr;
+        return (200, { socket => $socket, export => $export, writeback_export => "writeback:$export" }) if $what eq 'disk';
         return (200, { serving => JSON::true });
     }, level => $opt{level} // 5)->use_it();
 }
@@ -79,6 +81,44 @@ sub options {
     for my $storage (scfg(path => $scfg->{path}), scfg(path => $scfg->{path}, 'trinas-disks' => 'file')) {
         is_deeply(options($storage, $name), { driver => 'file', filename => $path }, 'not chosen: a file');
     }
+}
+
+# The write cache needs the storage's option and the drive's cache mode.
+my $writeback = "scsi0: vms:$name,cache=writeback,size=1G\n";
+
+sub configure {
+    my (@configs) = @_;
+    Trinas::FakeVolume::put("$Trinas::Users::NODES/pve$_/qemu-server/10$_.conf", $configs[$_] // '') for 0, 1;
+    return;
+}
+
+{
+    my $agent = agent();
+    my $scfg = scfg('trinas-disks' => 'nbd', 'trinas-write-cache' => 1);
+    for my $case (
+        [1, 'cache=writeback', $writeback],
+        [1, 'saved with CRLF', "name: a\r\nscsi0: vms:$name,cache=writeback\r\n"],
+        [1, 'by its block name, in another order', "virtio3:cache=writeback,file=vms:vm-100-disk-0\n"],
+        [1, 'attached to another guest', "unused0: vms:$name\n", $writeback],
+        [1, 'hot-plugged', "[PENDING]\n$writeback"],
+        [1, 'with a pending change of something else', "$writeback\n[PENDING]\nscsi0: vms:$name,cache=writeback,ssd=1\n"],
+        [1, 'a snapshot has another mode', "$writeback\n[before]\nscsi0: vms:$name\n"],
+        (map { [0, "cache=$_", "scsi0: vms:$name,cache=$_\n"] } qw(none writethrough directsync unsafe)),
+        [0, 'only a snapshot, a comment and other disks have it', "#${writeback}scsi0: vms:$name\n"
+            . "scsi1: vms:vm-100-disk-01,cache=writeback\nscsi2: other:$name,cache=writeback\n[before]\n$writeback"],
+        [0, 'a pending change to unsafe', "$writeback\n[PENDING]\nscsi0: vms:$name,cache=unsafe\n"],
+        [0, 'two guests share it', $writeback, $writeback],
+        [0, 'one guest has it twice', $writeback . $writeback =~ s/scsi0/scsi1/r],
+        [0, 'the target of a disk move'],
+    ) {
+        my ($cached, $what, @configs) = @$case;
+        configure(@configs);
+        is(options($scfg, $name)->{export}, ($cached ? 'writeback:' : '') . "vms/images/$name", "write cache $cached: $what");
+    }
+    configure($writeback);
+    is(options(scfg('trinas-disks' => 'nbd'), $name)->{export}, "vms/images/$name", 'no write cache by default');
+    $agent = agent(over => { disk => sub { return (200, { socket => '/s', export => 'x' }) } });
+    like(join('', warnings_of(sub { is(options($scfg, $name)->{export}, 'x', 'nor with an older agent') })), qr/no write cache/, '... which warns');
 }
 
 # Not possible: the guest starts all the same.
@@ -135,11 +175,11 @@ sub dies {
     return eval { $code->(); 1 } ? '' : $@;
 }
 
-{
+for my $prefix ('', 'writeback:') {
     Trinas::Qemu::require_programs();
-    my $scfg = scfg('trinas-disks' => 'nbd');
+    my $scfg = scfg('trinas-disks' => 'nbd', 'trinas-write-cache' => !!$prefix);
     my $path = put($scfg, $name, 1 << 20);
-    $qemu = Trinas::Qemu->new($path, "vms/images/$name");
+    $qemu = Trinas::Qemu->new($path, "${prefix}vms/images/$name");
     $qemu->serve();
     my $agent = agent(socket => $qemu->{socket}, over => { 'disk/reopen' => sub { $qemu->serve(); return (200, {}) } });
     $qemu->start(options($scfg, $name));

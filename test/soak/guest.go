@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"trinas/nfsgw/drive"
 	"trinas/test/lab"
 	"trinas/test/lab/vm"
 	"trinas/test/soak/inside"
@@ -59,9 +60,14 @@ func (s *soak) logConsole(g *guest, output []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// startQEMU activates a guest's disks on a node, and starts QEMU there with the plugin's options for NBD.
+// startQEMU activates a guest's disks on a node, and starts QEMU there with the plugin's options for NBD. The
+// database's disks have a write cache.
 func (s *soak) startQEMU(ctx context.Context, g *guest, n *lab.Node, mode, incoming string) (*vm.Machine, error) {
 	args := []string{"-cpu", "Nehalem,+rdrand"} // AVX is slow in emulation
+	cache := ""
+	if g.role == inside.Database {
+		cache = drive.WriteBackPrefix
+	}
 	for i, m := range s.images(n, g.id) {
 		if _, err := n.CLI(ctx, "image", "activate", m.volume, m.path); err != nil {
 			return nil, err
@@ -69,7 +75,7 @@ func (s *soak) startQEMU(ctx context.Context, g *guest, n *lab.Node, mode, incom
 		serial := g.disks()[i].serial
 		args = append(args,
 			"-blockdev", "driver=raw,node-name="+serial+",discard=unmap,detect-zeroes=unmap,file.driver=nbd,file.reconnect-delay=4294967295,"+
-				"file.server.type=unix,file.server.path="+n.DiskSocket()+",file.export="+m.volume+"/"+m.path,
+				"file.server.type=unix,file.server.path="+n.DiskSocket()+",file.export="+cache+m.volume+"/"+m.path,
 			// An I/O error must reach the guest, where it fails the run.
 			"-device", "virtio-blk-device,drive="+serial+",werror=report,rerror=report,id="+deviceID(serial)+",serial="+serial)
 	}

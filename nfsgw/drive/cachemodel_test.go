@@ -55,6 +55,7 @@ func TestCache_Model(t *testing.T) {
 			}
 			over.Store(true)
 			queues.Wait()
+			m.loseAnswerWhileIdle()
 			[]func(){m.endFlushed, m.endFenced, m.endWithoutFile}[seed%3]()
 		})
 	})
@@ -62,9 +63,10 @@ func TestCache_Model(t *testing.T) {
 
 type cacheModel struct {
 	*node
-	file volume.Attr
-	opt  Options
-	full atomic.Bool
+	file           volume.Attr
+	opt            Options
+	full           atomic.Bool
+	loseNextAnswer atomic.Bool
 
 	connecting chan struct{} // a lock that lets virtual time pass; for server and link
 	server     *Server
@@ -116,7 +118,7 @@ func (m *cacheModel) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *
 		defer m.pause(10 * time.Millisecond)
 		return m.node.Do(ctx, vol, op, res)
 	}
-	sent, answer, unanswered := *op, make(chan volume.Result, 1), m.intN(200) == 0
+	sent, answer, unanswered := *op, make(chan volume.Result, 1), m.loseNextAnswer.Swap(false) || m.intN(200) == 0
 	sent.Data, sent.Room = slices.Clone(op.Data), nil
 	go func() {
 		if m.pause(10 * time.Millisecond); unanswered {
@@ -343,10 +345,19 @@ func (m *cacheModel) checkVolume() {
 	}
 }
 
-func (m *cacheModel) endFlushed() {
+// loseAnswerWhileIdle gives a cached write an unknown outcome while no request waits for it, and then overwrites it.
+func (m *cacheModel) loseAnswerWhileIdle() {
+	m.flush()
+	m.loseNextAnswer.Store(true)
+	m.change(0, blockSectors, false, 0)
+	time.Sleep(againAfter + 5*time.Millisecond)
+	m.change(0, blockSectors, false, 0)
 	m.flush()
 	time.Sleep(time.Minute)
 	m.checkVolume()
+}
+
+func (m *cacheModel) endFlushed() {
 	if err, used := m.read(0, modelSectors), m.server.Stats().WriteCacheBytes; err != nil || used != 0 {
 		m.t.Errorf("after the last FLUSH: %v, and %d bytes in use", err, used)
 	}
@@ -375,7 +386,6 @@ func (m *cacheModel) endFenced() {
 	other, newer := &node{shared: m.shared, number: 2}, sectorsOf(1<<30, modelSectors)
 	other.activate(m.file)
 	other.must(volume.Op{Kind: volume.Write, File: m.file.File, Gen: m.file.Gen, Data: newer})
-	time.Sleep(time.Second) // the volume is no longer full
 	if m.server = New(m, m.opt); m.intN(2) == 0 {
 		m.expectErrors()
 	}

@@ -35,6 +35,8 @@ type Model struct {
 	Seek      time.Duration // for a request that does not continue the previous one
 	BadSector time.Duration // until a read of an unreadable sector fails
 	Volatile  bool          // writes since the last flush may be lost in CutPower
+
+	BytesPerSecond int64 // of reads and writes together; 0: unlimited
 }
 
 // Device is one disk. Its methods may be called while it serves requests.
@@ -52,6 +54,7 @@ type Device struct {
 	powered    *backingFile // nil while the power is off
 	dirty      bool
 	head       int64            // where the previous request has ended
+	busyUntil  time.Time        // when the bytes so far are transferred
 	flushed    map[int64][]byte // by sector: what it held at the last flush, if it was written since
 	unreadable map[int64]bool   // by sector
 }

@@ -8,10 +8,30 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"trinas/replica/disk"
 	"trinas/test/need"
 )
+
+// Goal: small and large requests get the model's rate, and an idle device saves up no time.
+func TestDevice_Rate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rate = 100 << 20
+		d := &Device{model: Model{BytesPerSecond: rate}}
+		for _, size := range []int{SectorBytes, 1 << 20} {
+			time.Sleep(time.Minute)
+			began := time.Now()
+			for range rate / size {
+				d.seek(0, size)
+			}
+			if took := time.Since(began); (took - time.Second).Abs() > 3*transferSlack {
+				t.Errorf("a second's bytes take %s in requests of %d", took, size)
+			}
+		}
+	})
+}
 
 // Goal: a power cut keeps what was flushed and loses some of the rest, and a bad sector fails until it is written.
 func TestDevice(t *testing.T) {

@@ -88,11 +88,27 @@ func (f *backingFile) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errn
 	})
 }
 
+// transferSlack is how far transfers may be ahead of their rate, or behind it. Shorter sleeps are not exact.
+const transferSlack = time.Millisecond
+
+// transfer waits as long as the model's rate requires.
+func (d *Device) transfer(bytes int) {
+	if d.model.BytesPerSecond == 0 {
+		return
+	}
+	now := time.Now()
+	ahead := max(d.busyUntil.Sub(now), -transferSlack) + time.Duration(bytes)*time.Second/time.Duration(d.model.BytesPerSecond)
+	if d.busyUntil = now.Add(ahead); ahead > transferSlack {
+		time.Sleep(ahead)
+	}
+}
+
 // seek moves the head past a request, and returns the range of its sectors.
 func (d *Device) seek(off int64, bytes int) (first, end int64) {
 	if off != d.head {
 		time.Sleep(d.model.Seek)
 	}
+	d.transfer(bytes)
 	d.head = off + int64(bytes)
 	return off / SectorBytes, (d.head + SectorBytes - 1) / SectorBytes
 }

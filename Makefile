@@ -72,6 +72,7 @@ DRILL_PACKAGES = iproute2
 DEMO_PACKAGES  = iproute2 mount qemu-utils e2fsprogs
 MIRROR_PACKAGES = iproute2 qemu-system-x86 kmod xz-utils
 BENCH_PACKAGES = iproute2 util-linux qemu-utils qemu-block-extra mount nfs-ganesha nfs-ganesha-vfs nfs-ganesha-gluster glusterfs-server rpcbind $(UML_PACKAGES) fio e2fsprogs ceph-mon ceph-osd ceph-common
+USERS_PACKAGES = iproute2 util-linux mount e2fsprogs qemu-utils qemu-block-extra libnbd-bin fio postgresql ceph-mon ceph-osd ceph-common
 SOAK_PACKAGES  = iproute2 qemu-system-x86 kmod xz-utils mmdebstrap e2fsprogs mount util-linux
 SCALE_PACKAGES = iproute2 iputils-ping qemu-utils
 E2E_PACKAGES   = iproute2 procps util-linux $(UML_PACKAGES) mount nfs-common nfs-kernel-server rpcbind fio sqlite3 git python3 e2fsprogs qemu-utils qemu-block-extra qemu-system-x86 kmod xz-utils stress-ng dbench bonnie++ nbd-client libjson-perl swtpm swtpm-tools
@@ -86,7 +87,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-site boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-users bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-site boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -319,6 +320,10 @@ bench-quick: build/trinas build/bench ## the same in short, beside the ratios of
 	build/bench -binary build/trinas -client qemu -gluster=false -seconds 1 -rounds 5 -image 256 -guard build/bench-quick.json $(BENCH_FLAGS)
 	build/bench -binary build/trinas -client ceph -seconds 1 -image 256 -pattern '(depth 16?|blocks|overwrite)$$|fairness: 4' -guard build/bench-quick-ceph.json $(BENCH_FLAGS)
 
+bench-users: build/trinas build/bench ## PostgreSQL, dpkg, CrystalDiskMark's patterns and a copy, beside Ceph and a local file (as root)
+	packaging/deps.sh $(USERS_PACKAGES)
+	build/bench -binary build/trinas -client users -seconds 3 $(BENCH_FLAGS)
+
 bench-scale: build/trinas build/bench ## large volumes: resync, tables, merges (BENCH_FLAGS="-shrink 32 -pattern merge")
 	packaging/deps.sh $(SCALE_PACKAGES)
 	build/bench -binary build/trinas -client scale $(BENCH_FLAGS)
@@ -405,7 +410,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 ##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(HOSTS_PACKAGES) $(SWAP_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(USERS_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(HOSTS_PACKAGES) $(SWAP_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
 # .ci/run downloads first. Its stages could not run apt side by side, and a download times out in a
 # stage that gets only idle CPU time.

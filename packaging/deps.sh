@@ -80,6 +80,9 @@ if [ -d /run/systemd/system ]; then
     case "$missing " in *" prometheus "*)
         $sudo systemctl disable -q prometheus.service ;;
     esac
+    case "$missing " in *" postgresql "*)
+        has "$before" postgresql-common || $sudo systemctl disable -q postgresql.service ;;
+    esac
     if ! has "$before" rpcbind && has "$(installed)" rpcbind; then
         $sudo systemctl disable -q rpcbind.service rpcbind.socket
     fi

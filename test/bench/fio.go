@@ -30,6 +30,7 @@ type jobResult struct {
 	took     time.Duration
 	p99      time.Duration
 	longest  time.Duration
+	mean     time.Duration
 }
 
 func (r jobResult) perSecond() float64 { return float64(r.requests) / r.took.Seconds() }
@@ -62,6 +63,7 @@ func parseFio(out []byte, jobs int) ([]jobResult, error) {
 		Requests int64 `json:"total_ios"`
 		Millis   int64 `json:"runtime"`
 		Latency  struct {
+			Mean       float64
 			Max        time.Duration
 			Percentile map[string]time.Duration
 		} `json:"lat_ns"`
@@ -80,7 +82,7 @@ func parseFio(out []byte, jobs int) ([]jobResult, error) {
 	for _, j := range report.Jobs {
 		for _, d := range []direction{j.Read, j.Write, j.Trim} {
 			if j.Error == 0 && d.Requests > 0 && d.Millis > 0 {
-				results = append(results, jobResult{d.Requests, time.Duration(d.Millis) * time.Millisecond, d.Latency.Percentile["99.000000"], d.Latency.Max})
+				results = append(results, jobResult{d.Requests, time.Duration(d.Millis) * time.Millisecond, d.Latency.Percentile["99.000000"], d.Latency.Max, time.Duration(d.Latency.Mean)})
 			}
 		}
 	}

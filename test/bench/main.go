@@ -4,7 +4,7 @@
 // NFS client work on a disk image (qemu-img bench with cache none), another a Linux kernel's on a
 // source tree and a file. The long one has several guests write for a minute and more.
 // The ceph part compares trinas with Ceph RBD, and measures the fairness between guests.
-// The ordinary part compares them with slow ports and consumer SSDs.
+// The ordinary part compares them with slow ports, and the users part with the programs that users run.
 // The scale part measures large volumes, without the other servers.
 //
 // It must never compare runs of different conditions: all servers stay up, turns alternate, the
@@ -40,6 +40,7 @@ const (
 	clientLong     = "long"
 	clientCeph     = "ceph"
 	clientOrdinary = "ordinary" // not included in clientAll
+	clientUsers    = "users"    // not included in clientAll
 	clientScale    = "scale"    // not included in clientAll
 )
 
@@ -62,6 +63,8 @@ type settings struct {
 	against    string         // other programs than binary, to take turns with
 	before     string         // a program that writes large data twice; "": binary is told to
 	shrink     int64          // the divisor of the scale part's sizes
+	systems    string         // the columns of the users part, separated by commas
+	slow       int            // how many times the users part slows down SSDs and ports
 }
 
 func main() { os.Exit(run()) }
@@ -74,16 +77,18 @@ func run() int {
 	flag.StringVar(&s.guardFile, "guard", "", "compare the ratios with those of the run in this file, which is made by the first run; fail when one is worse twice")
 	flag.StringVar(&s.profileDir, "profiles", "", "write CPU profiles of the agents under several loads to this folder, and measure nothing")
 	flag.Float64Var(&s.seconds, "seconds", 4, "length of each run")
-	flag.IntVar(&s.rounds, "rounds", 3, "runs of each pattern and server, of which the median counts")
-	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, ceph, ordinary or scale (all leaves out the last two)")
+	flag.IntVar(&s.rounds, "rounds", 3, "runs of each pattern and server, of which the median counts (the users part makes one)")
+	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, ceph, ordinary, users or scale (all leaves out the last three)")
 	flag.BoolVar(&s.gluster, "gluster", true, "have GlusterFS (replica 3, behind nfs-ganesha) run QEMU's patterns too")
-	only := flag.String("pattern", "", "run only the patterns, works, long trials and scale rows whose name matches this regular expression")
+	only := flag.String("pattern", "", "run only the patterns, works, long trials and rows whose name matches this regular expression")
 	mib := flag.Int64("image", 1024, "size of the image in MiB")
 	longMiB := flag.Int64("long-image", 8192, "size of the long part's image in MiB: of which seven copies are made, without GlusterFS four")
 	flag.DurationVar(&s.longTime, "long-time", time.Minute, "length of the sustained writes, and of each turn of the rows steady")
 	flag.StringVar(&s.against, "against", "", "take turns with other builds of trinas (paths, separated by commas), -rounds each, and measure nothing else; with -client ceph or ordinary they join that part")
 	flag.StringVar(&s.before, "before", "", "the build that the long part compares restores with (default: this one, with log.large_once off)")
 	flag.Int64Var(&s.shrink, "shrink", 1, "divide the sizes of the scale part by this, for a trial run (-quick: by 32)")
+	flag.StringVar(&s.systems, "systems", allColumns, "the columns of the users part")
+	flag.IntVar(&s.slow, "slow", 4, "slow down the SSDs and ports of the users part by this factor, except for reads")
 	flag.BoolVar(&s.quick, "quick", false, "one round of 1 s each on 256 MiB and 500 files: to see that it works")
 	flag.Parse()
 	if s.quick {
@@ -111,6 +116,12 @@ func run() int {
 	defer stop()
 	if s.profileDir != "" {
 		if err := recordProfiles(ctx, s); err != nil {
+			return fail(err)
+		}
+		return 0
+	}
+	if s.client == clientUsers {
+		if err := measureUsers(ctx, s, os.Stdout); err != nil {
 			return fail(err)
 		}
 		return 0
@@ -162,8 +173,8 @@ func (s settings) check() error {
 		return errors.New("-image, -long-image: at least 64 MiB")
 	case s.seconds < 0.1 || s.seconds > 600:
 		return errors.New("-seconds: between 0.1 and 600")
-	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong, clientCeph, clientOrdinary, clientScale}, s.client):
-		return fmt.Errorf("-client is %q: must be all, qemu, kernel, long, ceph, ordinary or scale", s.client)
+	case !slices.Contains([]string{clientAll, clientQEMU, clientKernel, clientLong, clientCeph, clientOrdinary, clientUsers, clientScale}, s.client):
+		return fmt.Errorf("-client is %q: must be all, qemu, kernel, long, ceph, ordinary, users or scale", s.client)
 	case s.rounds < 1 || s.rounds > 100:
 		return errors.New("-rounds: between 1 and 100")
 	case s.shrink < 1 || s.shrink > 256:
@@ -172,6 +183,12 @@ func (s settings) check() error {
 		return errors.New("-guard and -against do not apply to -client scale")
 	case s.client == clientScale:
 		return lab.Need("ip", "qemu-io", "ping")
+	case s.slow < 1 || s.slow > 10:
+		return errors.New("-slow: between 1 and 10")
+	case s.client == clientUsers && (s.guardFile != "" || s.against != "" || s.jsonFile != ""):
+		return errors.New("-guard, -against and -json do not apply to -client users")
+	case s.client == clientUsers: // without Ceph or PostgreSQL, only their cells are missing
+		return lab.Need("ip", "tc", "losetup", "mkfs.ext4", "qemu-img", "qemu-nbd", "fio")
 	case s.client == clientOrdinary:
 		return lab.Need("ip", "tc", "losetup", "mkfs.ext4", "qemu-img", "fio", "ceph", "ceph-mon", "ceph-osd", "rbd")
 	}

@@ -12,13 +12,12 @@ import (
 	"time"
 )
 
-// This file is the part "ordinary": slow ports, and consumer SSDs. README.md has the method.
+// This file is the part "ordinary": slow ports. README.md has the method.
 
 const (
 	// The ports are so slow that two cores are not the limit.
 	portRate           = "80mbit"
 	portBytesPerSecond = 10e6
-	consumerFlush      = 5 * time.Millisecond
 
 	ordinaryImageBytes = 256 << 20
 	// systemFilesBytes is how much of this machine's programs and libraries stands for a Debian image.
@@ -44,7 +43,6 @@ func (b *ordinaryBench) rows() []ordinaryRow {
 		{"share of a port: guests on all nodes", false, ports(1.2, 0, 1, 2)},
 		{"share of a port: guests on both nodes beside a witness", true, ports(1.7, 0, 1)},
 		{"share of a port: Debian's files, on the primary", false, b.importSystemFiles},
-		{"flushes per MiB: a copy beside a quiet guest", false, b.copyBesideQuietGuest},
 	}
 }
 
@@ -153,39 +151,4 @@ func (b *ordinaryBench) importSystemFiles(ctx context.Context, s *site) (trial, 
 		_, err = guest.output(ctx, "qemu-img", "convert", "-n", "-W", "-t", "none", "-S", "0", "-f", "raw", "-O", "raw", file, guest.qemuURL(name))
 		return systemFilesBytes, systemFilesBytes / time.Since(began).Seconds(), err
 	})
-}
-
-// copyBesideQuietGuest writes 1 MiB at depth 16 to new blocks, while another guest writes 4 KiB twice a second.
-func (b *ordinaryBench) copyBesideQuietGuest(ctx context.Context, s *site) (trial, error) {
-	guest := s.guests[0]
-	_, quiet, err := s.newImage(ctx, 0, 16<<20)
-	if err != nil {
-		return trial{}, err
-	}
-	// A log that is still growing also fills new segments with zeros.
-	_, warm, err := s.newImage(ctx, 0, 16<<20)
-	if err == nil {
-		_, err = guest.fio(ctx, time.Hour, guestRun{job{"write", 1 << 20, 4}, append(warm, "--loops=16"), 16 << 20, true})
-	}
-	_, large, failed := s.newImage(ctx, 0, ordinaryImageBytes)
-	if err = errors.Join(err, failed, guest.prepare(ctx, false)); err != nil {
-		return trial{}, err
-	}
-	s.setFlushTime(consumerFlush)
-	defer s.setFlushTime(0)
-	// The system gets a second to notice the new flush time.
-	if _, err := guest.fio(ctx, time.Second, guestRun{job{"randwrite", 4096, 1}, quiet, 16 << 20, false}); err != nil {
-		return trial{}, err
-	}
-	var done []jobResult
-	flushes, err := s.busiest(s.flushes, func() (err error) {
-		done, err = guest.fio(ctx, time.Minute, guestRun{job{"write", 1 << 20, 16}, large, ordinaryImageBytes, true},
-			guestRun{job{"randwrite", 4096, 1}, append(quiet, "--thinktime=500ms"), 16 << 20, false})
-		return err
-	})
-	if err != nil {
-		return trial{}, err
-	}
-	return trial{Value: float64(flushes) / float64(done[0].requests), Goal: 1.5, Most: true,
-		Detail: fmt.Sprintf("%.0f MB/s; the quiet guest waits up to %s", done[0].perSecond()*(1<<20)/1e6, done[1].longest.Round(time.Millisecond))}, nil
 }

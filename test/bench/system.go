@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/control"
+	"trinas/nfsgw/drive"
 	"trinas/test/lab"
 )
 
@@ -31,6 +32,8 @@ type system struct {
 	remove func(ctx context.Context, image string) error
 	// qemuURL returns the name by which QEMU opens an image.
 	qemuURL func(image string) string
+	// cachedURL replaces it for a disk with cache=writeback.
+	cachedURL func(image string) string
 	// prepare is called before each run. If cold is set, none of the images' data may be cached
 	// afterwards. Metadata may stay in memory.
 	prepare func(ctx context.Context, cold bool) error
@@ -50,6 +53,9 @@ func trinasAt(l *lab.Lab, cluster *server, node *lab.Node, name string) *system 
 	s := &system{name: name, host: node.Host, pids: cluster.pids}
 	s.qemuURL = func(image string) string {
 		return nbdURL(control.Disk{Export: volume + "/" + image, Socket: node.DiskSocket()})
+	}
+	s.cachedURL = func(image string) string {
+		return nbdURL(control.Disk{Export: drive.WriteBackPrefix + volume + "/" + image, Socket: node.DiskSocket()})
 	}
 	s.create = func(ctx context.Context, image string, sizeBytes int64) ([]string, error) {
 		agent := control.NewClient(node.Socket())
@@ -136,6 +142,8 @@ func startCephOn(ctx context.Context, host *lab.Host, dir string, capacityBytes 
 		return []string{"--ioengine=rbd", "--pool=rbd", "--rbdname=" + image}, err
 	}
 	s.qemuURL = func(image string) string { return "rbd:rbd/" + image }
+	// The cache would wait for the first flush, which a real guest sends while it boots.
+	s.cachedURL = func(image string) string { return s.qemuURL(image) + ":rbd_cache_writethrough_until_flush=false" }
 	s.remove = func(ctx context.Context, image string) error {
 		_, err := s.output(ctx, "rbd", "remove", "--no-progress", image)
 		return err

@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -20,7 +19,7 @@ import (
 // siteDeviceBytes is the size of each node's device. Its data stays in the page cache.
 const siteDeviceBytes = 3 << 30
 
-// site is one system on three nodes, each with its own port and its own device.
+// site is one system on its nodes, each with its own port and its own device.
 type site struct {
 	lab     *lab.Lab
 	devices []*blockdev.Device
@@ -34,11 +33,16 @@ type siteKind struct {
 	name    string
 	binary  string // of trinas; "": Ceph
 	witness bool
+	local   bool // plain files on one node, in place of trinas or Ceph
 }
 
 // open starts the system. The caller must call close, also after an error.
 func (s *site) open(ctx context.Context, set settings, kind siteKind, number int) (err error) {
-	s.lab, err = lab.Open(ctx, lab.Options{Binary: cmp.Or(kind.binary, set.binary), Dir: set.dir, Nodes: 3, Name: fmt.Sprint("o", number),
+	nodes := 3
+	if kind.local {
+		nodes = 1
+	}
+	s.lab, err = lab.Open(ctx, lab.Options{Binary: cmp.Or(kind.binary, set.binary), Dir: set.dir, Nodes: nodes, Name: fmt.Sprint("o", number),
 		Witness: kind.witness, Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
 	if err != nil {
 		return err
@@ -50,13 +54,17 @@ func (s *site) open(ctx context.Context, set settings, kind siteKind, number int
 		}
 		s.devices = append(s.devices, d)
 	}
+	if kind.local {
+		return s.startLocal(ctx, kind.name)
+	}
 	if kind.binary == "" {
 		return s.startCeph(ctx)
 	}
 	return s.startTrinas(ctx, kind.name)
 }
 
-func (s *site) startTrinas(ctx context.Context, name string) error {
+// mountDevices puts each node's data directory on its device.
+func (s *site) mountDevices(ctx context.Context) error {
 	for i, n := range s.lab.Nodes {
 		device := s.devices[i].Path
 		if out, err := exec.CommandContext(ctx, "mkfs.ext4", "-q", "-b", "4096", "-N", "65536", "-E", "nodiscard,lazy_itable_init=0", device).CombinedOutput(); err != nil {
@@ -69,6 +77,25 @@ func (s *site) startTrinas(ctx context.Context, name string) error {
 		if err := os.Chmod(n.DataDir(), 0o700); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (s *site) startLocal(ctx context.Context, name string) error {
+	node := s.lab.Nodes[0]
+	local := &system{name: name, host: node.Host, prepare: func(context.Context, bool) error { return nil }}
+	local.qemuURL = func(image string) string { return filepath.Join(node.DataDir(), image) }
+	local.create = func(ctx context.Context, image string, sizeBytes int64) ([]string, error) {
+		_, err := local.output(ctx, "truncate", "-s", fmt.Sprint(sizeBytes), local.qemuURL(image))
+		return []string{"--direct=1", "--filename=" + local.qemuURL(image)}, err
+	}
+	s.guests = []*system{local}
+	return s.mountDevices(ctx)
+}
+
+func (s *site) startTrinas(ctx context.Context, name string) error {
+	if err := s.mountDevices(ctx); err != nil {
+		return err
 	}
 	cluster, err := startCluster(ctx, s.lab)
 	for _, n := range s.lab.Servers() {
@@ -101,7 +128,7 @@ func (s *site) close(keep bool) error {
 	if s.lab == nil {
 		return nil
 	}
-	s.setFlushTime(0)
+	s.setModel(blockdev.Model{})
 	errs := []error{s.lab.Close()}
 	for _, dir := range s.mounts {
 		errs = append(errs, unix.Unmount(dir, 0))
@@ -115,9 +142,9 @@ func (s *site) close(keep bool) error {
 	return s.lab.Remove()
 }
 
-func (s *site) setFlushTime(each time.Duration) {
+func (s *site) setModel(m blockdev.Model) {
 	for _, d := range s.devices {
-		d.SetModel(blockdev.Model{Flush: each})
+		d.SetModel(m)
 	}
 }
 

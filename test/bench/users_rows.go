@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+)
+
+// quietPause is the time between a quiet guest's writes, before it is slowed down.
+const quietPause = 100 * time.Millisecond
+
+// usersRow is one workload. It has a figure, and a line in the table, for each of its units.
+type usersRow struct {
+	name  string
+	units []string
+	hardware
+	needsRoot bool // see usersSite.root
+	measure   func(ctx context.Context, s *usersSite, cache string) ([]float64, error)
+}
+
+func (b *usersBench) rows() []usersRow {
+	slowed := hardware{slow: b.slow}
+	rows := []usersRow{
+		b.guestRow("PostgreSQL", []string{"commits/s of 1 client", "commits/s of 8 clients"}, "tps", "commits", fmt.Sprint(math.Ceil(b.seconds))),
+		b.guestRow("dpkg", []string{"ms for a package"}, "ms", "packages"),
+	}
+	rows = append(rows, b.crystalRows("write", slowed)...)
+	rows = append(rows, usersRow{name: "Copy with unlimited ports", hardware: hardware{b.slow, true}, measure: copyBesideQuietGuest,
+		units: []string{"MB/s", "flushes per MiB", "a quiet guest's mean wait in ms", "its longest wait in ms"}})
+	// trinas reads from its own node's memory, so slower ports would slow down only Ceph.
+	return append(rows, b.crystalRows("read", hardware{slow: 1})...)
+}
+
+// crystalRows returns the default patterns of CrystalDiskMark for "read" or "write".
+func (b *usersBench) crystalRows(direction string, h hardware) (rows []usersRow) {
+	for _, j := range []job{{direction, 1 << 20, 8}, {direction, 1 << 20, 1}, {"rand" + direction, 4096, 32}, {"rand" + direction, 4096, 1}} {
+		name, unit, perRequest := "SEQ1M", "MB/s", float64(j.size)/1e6
+		if j.size == 4096 {
+			name, unit, perRequest = "RND4K", "IOPS", 1
+		}
+		rows = append(rows, usersRow{name: fmt.Sprintf("%s Q%d %s", name, j.depth, direction), units: []string{unit}, hardware: h,
+			measure: func(ctx context.Context, s *usersSite, cache string) ([]float64, error) {
+				perSecond, err := b.runPattern(ctx, s, cache, j)
+				return []float64{perSecond * perRequest}, err
+			}})
+	}
+	return rows
+}
+
+// runPattern returns the requests per second.
+func (b *usersBench) runPattern(ctx context.Context, s *usersSite, cache string, j job) (float64, error) {
+	disk, err := s.attach(ctx, s.data, cache)
+	if err != nil {
+		return 0, err
+	}
+	defer disk.close()
+	reads := strings.HasSuffix(j.mode, "read")
+	if reads && !s.dataCached { // an OSD caches only what it has read
+		if _, err := s.guests[0].fio(ctx, time.Hour, disk.pass(job{"read", 1 << 20, 8})); err != nil {
+			return 0, err
+		}
+	} else if !reads {
+		if err := disk.firstWrite(ctx); err != nil {
+			return 0, err
+		}
+	}
+	s.dataCached = reads
+	done, err := s.guests[0].fio(ctx, b.length(), disk.run(j))
+	if err != nil {
+		return 0, err
+	}
+	return done[0].perSecond(), nil
+}
+
+// copyBesideQuietGuest fills a new image with 1 MiB at depth 16, while another guest makes a durable write now and then.
+func copyBesideQuietGuest(ctx context.Context, s *usersSite, cache string) ([]float64, error) {
+	image, _, err := s.newImage(ctx, 0, ordinaryImageBytes)
+	if err != nil {
+		return nil, err
+	}
+	target, err := s.attach(ctx, image, cache)
+	if err != nil {
+		return nil, err
+	}
+	defer target.close()
+	quiet, err := s.attach(ctx, s.data, cacheDirectSync)
+	if err != nil {
+		return nil, err
+	}
+	defer quiet.close()
+	if err := errors.Join(target.firstWrite(ctx), quiet.firstWrite(ctx)); err != nil {
+		return nil, err
+	}
+	pause := fmt.Sprintf("--thinktime=%dms", quietPause.Milliseconds()*int64(s.hardware.slow))
+	var done []jobResult
+	flushes, err := s.busiest(s.flushes, func() (err error) {
+		done, err = s.guests[0].fio(ctx, time.Hour, target.pass(job{"write", 1 << 20, 16}), quiet.run(job{"randwrite", 4096, 1}, pause))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return []float64{done[0].perSecond() * (1 << 20) / 1e6, float64(flushes) / float64(done[0].requests),
+		done[1].mean.Seconds() * 1000, done[1].longest.Seconds() * 1000}, nil
+}

@@ -24,6 +24,7 @@ type site struct {
 	lab     *lab.Lab
 	devices []*blockdev.Device
 	mounts  []string
+	tmpfs   string    // a directory for the write caches
 	guests  []*system // the system as each node with data sees it
 	created int       // images so far
 }
@@ -42,8 +43,11 @@ func (s *site) open(ctx context.Context, set settings, kind siteKind, number int
 	if kind.local {
 		nodes = 1
 	}
+	if s.tmpfs, err = os.MkdirTemp("/dev/shm", "trinas-bench-"); err != nil {
+		return err
+	}
 	s.lab, err = lab.Open(ctx, lab.Options{Binary: cmp.Or(kind.binary, set.binary), Dir: set.dir, Nodes: nodes, Name: fmt.Sprint("o", number),
-		Witness: kind.witness, Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
+		Witness: kind.witness, RuntimeDir: s.tmpfs, Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
 	if err != nil {
 		return err
 	}
@@ -126,10 +130,10 @@ func (s *site) startCeph(ctx context.Context) error {
 // close removes the site's files, unless keep is set.
 func (s *site) close(keep bool) error {
 	if s.lab == nil {
-		return nil
+		return os.RemoveAll(s.tmpfs)
 	}
 	s.setModel(blockdev.Model{})
-	errs := []error{s.lab.Close()}
+	errs := []error{s.lab.Close(), os.RemoveAll(s.tmpfs)}
 	for _, dir := range s.mounts {
 		errs = append(errs, unix.Unmount(dir, 0))
 	}

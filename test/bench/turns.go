@@ -39,6 +39,10 @@ func works() []work {
 			return err
 		}
 	}
+	read := func(ctx context.Context, r *rival, n uint64) error {
+		_, _, err := r.nfs.Read(ctx, r.file, n*81001%(turnsFileBytes/4096)*4096, 4096)
+		return err
+	}
 	return []work{
 		{"SETATTR, depth 1", 1, func(ctx context.Context, r *rival, n uint64) error {
 			mode := uint32(n) & 0o777
@@ -55,10 +59,8 @@ func works() []work {
 		{"4 KiB write, depth 16, flush every 16", 16, write(4096, 16)},
 		{"4 KiB write, depth 16" + onSecondary, 16, write(4096, 16)},
 		{"1 MiB write, depth 4", 4, write(1<<20, 16)},
-		{"4 KiB read, depth 1", 1, func(ctx context.Context, r *rival, n uint64) error {
-			_, _, err := r.nfs.Read(ctx, r.file, n*81001%(turnsFileBytes/4096)*4096, 4096)
-			return err
-		}},
+		{"4 KiB read, depth 1", 1, read},
+		{"4 KiB read, depth 16", 16, read},
 	}
 }
 

@@ -50,6 +50,9 @@ type Options struct {
 	// to 0.3.0 refuse that key.
 	StateDir bool
 
+	// RuntimeDir has the control sockets and the write caches, in place of /run/trinas. "": each node's own directory.
+	RuntimeDir string
+
 	// SecondNetwork puts the nodes on a second bridge, whose addresses are in the corosync.conf that the agents read. Its tie-breaker
 	// prefers the last node with data.
 	SecondNetwork bool
@@ -111,6 +114,9 @@ func Open(ctx context.Context, opt Options) (*Lab, error) {
 			if err := n.layOutProxmox(); err != nil {
 				return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))
 			}
+		}
+		if opt.RuntimeDir != "" {
+			n.setSocket(filepath.Join(opt.RuntimeDir, n.Name+".sock"))
 		}
 		n.hasStateDir, n.profiles = opt.StateDir, opt.Profiles
 		n.openNFS, n.config, n.Witness = opt.OpenNFS, opt.Config, opt.Witness && i == opt.Nodes-1

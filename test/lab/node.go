@@ -27,8 +27,9 @@ type Node struct {
 	*Host
 	Witness bool
 	Addr    string // the address that the other nodes reach
-	Dir     string // configuration, control socket, log and data
+	Dir     string // configuration, sockets, log and data
 
+	socket      string // of the control API
 	binary      string
 	openNFS     bool
 	hasStateDir bool
@@ -44,12 +45,14 @@ type Node struct {
 
 func newNode(host *Host, addr, dir, binary string) *Node {
 	n := &Node{Host: host, Addr: addr, Dir: dir, binary: binary}
-	n.control = control.NewClient(n.Socket())
+	n.setSocket(filepath.Join(dir, "control.sock"))
 	return n
 }
 
+func (n *Node) setSocket(path string) { n.socket, n.control = path, control.NewClient(path) }
+
 // Socket is the path of the agent's control socket.
-func (n *Node) Socket() string { return filepath.Join(n.Dir, "control.sock") }
+func (n *Node) Socket() string { return n.socket }
 
 // LogFile is where the agent's messages go.
 func (n *Node) LogFile() string { return filepath.Join(n.Dir, "agent.log") }

@@ -35,6 +35,9 @@ func (d *disk) findCache() error {
 	if d.cache = s.caches[h]; d.cache == nil && (!d.writeBack || !d.writable || s.opt.HoldersFile == "") {
 		return nil
 	}
+	if err := s.ctx.Err(); err != nil { // the files belong to the next run
+		return err
+	}
 	if h.PID == 0 { // it may have a cache that we cannot find
 		return fmt.Errorf("%s: the agent cannot see the client's process in /proc, so it cannot cache its writes: "+
 			"use another cache mode for this disk", d.name)
@@ -140,7 +143,8 @@ func (s *Server) loadCaches(expected map[holderID]bool) {
 	}
 }
 
-// closeCaches leaves the caches to the next run. All connections have ended.
+// closeCaches leaves the caches to the next run, which does not wait for requests that hang on a dead disk. s.ctx has
+// ended, so no client hears the errors of a closed cache.
 func (s *Server) closeCaches() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

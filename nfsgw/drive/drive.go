@@ -221,8 +221,8 @@ func (s *Server) Shutdown(ctx context.Context) (err error) {
 		err = fmt.Errorf("requests for guests' disks were still in flight: %w", ctx.Err())
 	}
 	s.end()
-	<-done
 	s.closeCaches()
+	<-done
 	return err
 }
 

@@ -83,6 +83,14 @@ func (c cachedDisk) Close() error {
 // BeforeActivation must succeed before this node activates an image. If the image is not active here now, another node
 // may have written it. Cached writes are then discarded, because the activation would let them overwrite newer data.
 func (s *Server) BeforeActivation(ctx context.Context, name string) error {
+	err := s.discardIfInactive(ctx, name)
+	if s.ctx.Err() != nil { // closed caches look empty, and the next run replays their files
+		return fmt.Errorf("activate %s: the agent is stopping: try again when it is back", name)
+	}
+	return err
+}
+
+func (s *Server) discardIfInactive(ctx context.Context, name string) error {
 	if s.cacheBudget.UsedBytes() == 0 {
 		return nil
 	}

@@ -40,3 +40,14 @@ func TestCache_StopBesideHungRequest(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a stopped server allows no activation. It can no longer discard the writes that its successor would replay.
+func TestCache_ActivationDuringStop(t *testing.T) {
+	g := newCachedGuest(t)
+	g.hangUp()
+	(&node{shared: g.shared, number: 2}).activate(g.file)
+	g.check(g.server.Shutdown(t.Context()))
+	if g.server.BeforeActivation(t.Context(), "vms/disk") == nil {
+		t.Error("a fenced node may activate the image, and still has cached writes")
+	}
+}

@@ -54,12 +54,23 @@ func (n *Node) prepareClaim(ctx context.Context, volumeName, path string) error 
 	if err := n.cancelDeferred(ctx, nameOf(volumeName, path)); err != nil {
 		return err
 	}
-	return n.disks.BeforeActivation(ctx, drive.Name(volumeName, path))
+	return n.discardOutdated(ctx, volumeName, path)
+}
+
+// discardOutdated may need the primary. Like the activation, it does not wait on a node that is cut off.
+func (n *Node) discardOutdated(ctx context.Context, volumeName, path string) error {
+	err := n.UnlessCutOff(ctx, volumeName, func(ctx context.Context) error {
+		return n.disks.BeforeActivation(ctx, drive.Name(volumeName, path))
+	})
+	if errors.Is(err, replica.ErrCutOff) {
+		return fmt.Errorf("image %s: %w", path, err)
+	}
+	return err
 }
 
 // TakeOver activates an image and fences the named nodes, after it has discarded outdated cached writes.
 func (n *Node) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
-	if err := n.disks.BeforeActivation(ctx, drive.Name(volumeName, path)); err != nil {
+	if err := n.discardOutdated(ctx, volumeName, path); err != nil {
 		return false, err
 	}
 	return n.base.TakeOver(ctx, volumeName, path, from)

@@ -36,7 +36,7 @@ const (
 // that runs reach are counted (mixedwatch_test.go): a long run fails if one never occurs.
 //
 // A steady guest on each node checks all the time that long waits are reported. Each run has a half-broken node at least once, and the
-// guests of the others must continue within 10 s (waits_test.go).
+// guests of the others must continue within 10 s (waits_test.go). In half of the runs, a guest has a write cache (mixedcache_test.go).
 //
 // Callers with deadlines check all the time that a request ends with its context (mixedrequests_test.go). The run ends as TigerBeetle's
 // liveness mode does: some faults come and stay (mixedlasting_test.go), and the cluster must make progress beside them
@@ -147,6 +147,7 @@ func (m *mixed) run(t *testing.T) {
 	m.stopCallers = m.startCallers(ctx)
 	defer m.stopCallers()
 	defer m.closeAfterFailure()
+	m.startCachedGuest(ctx, &working)
 	working.Go(w.run)
 	working.Go(func() { m.changeQuotas(ctx) })
 	working.Go(func() { m.moveBetweenPools(ctx) })

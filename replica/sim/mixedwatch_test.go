@@ -40,6 +40,7 @@ const (
 	surviveAfterResync      situation = "a forced recovery followed a resync at once"
 	overflowUsed            situation = "changes waited in memory for a full disk"
 	logDeviceFull           situation = "a node reported that its log device is full"
+	cacheReplayed           situation = "a cache was replayed"
 	quotaSet                situation = "a small quota was set"
 	trashRestored           situation = "a removed image was restored from the trash"
 	damageOnSeveral         situation = "different blocks were damaged on several replicas"
@@ -85,7 +86,7 @@ const (
 func situations() []situation {
 	return []situation{
 		primaryWithBacklog, primaryAfterResync, partialWithBacklog, rollbackInBacklog, writeAfterRollback, mergeDuringResync,
-		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost,
+		resyncInterrupted, holeBesideIndirectWrite, oneCopy, secondaryRead, rescueBeyondCommit, rescueUnfinished, rescueNamedLost, cacheReplayed,
 		surviveIncomplete, surviveLostWrites, surviveAfterResync, overflowUsed, waitReported, resyncFollows, resyncResumed, quotaSet, trashRestored,
 		damageOnSeveral, outageBesideDamage, damageRepaired, diskReplaced, disklessFenced, localMerge, logAll, topFrozen, logDeviceFull,
 		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,

@@ -14,8 +14,7 @@ use Trinas::Users;
 # is_wanted tells whether the storage allows a cache, and exactly one drive has the volume, with
 # cache=writeback. A second user would not see the cached writes.
 #
-# A pending change must agree too. Proxmox records a drive there before it hot-plugs it, and QEMU would
-# never flush one with cache=unsafe.
+# A pending change must agree too, because Proxmox records a drive there before it hot-plugs it.
 sub is_wanted {
     my ($scfg, $storeid, $volname) = @_;
 

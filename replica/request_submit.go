@@ -124,6 +124,13 @@ func (n *Node) HasSmallWrites(vol volume.ID) bool {
 	return g == nil || g.HasSmallWrites()
 }
 
+// WantsSplitWrites reports whether a gateway should split a volume's large writes, so that small ones wait less.
+// A node without a replica cannot know, and assumes so.
+func (n *Node) WantsSplitWrites(vol volume.ID) bool {
+	g := n.replicas.Get(uint64(vol))
+	return g == nil || g.WantsSplitWrites()
+}
+
 // target is the destination of an operation.
 type target struct {
 	vol  volume.ID

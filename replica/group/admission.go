@@ -18,6 +18,8 @@ const (
 	// largeAlone is the number of consecutive large entries, with no small one between them, after
 	// which no guest is assumed to be writing.
 	largeAlone = 64
+	// batchFlushes is the time, in flushes, up to which the batches of a copy may grow beside small writes.
+	batchFlushes = 8
 )
 
 // pendingPunchLimit is how much of an image may wait to be freed by the file system before further
@@ -101,6 +103,12 @@ func (g *Group) noteApplied(entryBytes int) {
 // HasSmallWrites reports whether one of the latest entries was small. Followers know that too.
 func (g *Group) HasSmallWrites() bool { return g.largeInARow.Load() < largeAlone }
 
+// WantsSplitWrites reports whether large writes should be split, so that small ones wait less. With a slow flush,
+// a copy stays whole, because only half of its pieces would be in flight to share a sync.
+func (g *Group) WantsSplitWrites() bool {
+	return g.HasSmallWrites() && (g.Volume == nil || !g.Volume.ReceivesCopy())
+}
+
 // largeTarget returns the latency that large operations may have. It allows for that of the disk and
 // the network, which is no reason to admit fewer.
 func (g *Group) largeTarget() time.Duration {
@@ -108,7 +116,11 @@ func (g *Group) largeTarget() time.Duration {
 	if idle := g.proposed.queue.IdleLatency(); idle > 0 && g.HasSmallWrites() {
 		// An indirect write needs up to three syncs. If the log's disk is the limit, its frames may grow until
 		// they spend most of their time on data, and not on the flush.
-		return mixedTime + 3*max(idle, min(g.wal.LastWrite(), 3*flush))
+		step := max(idle, min(g.wal.LastWrite(), 3*flush))
+		if g.batchesCopy() { // so may the batches of a copy
+			step = max(step, min(time.Duration(g.indirectWrites.took.Load()), batchFlushes*flush))
+		}
+		return mixedTime + 3*step
 	}
 	// These times grow with the batches, which therefore reach their full size.
 	return largeTime + flush + 2*(g.wal.LastWrite()+time.Duration(g.indirectWrites.took.Load()))

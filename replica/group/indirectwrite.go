@@ -17,8 +17,9 @@ import (
 // (volume/plan.go). The append waits in a queue here until the data is stored, and so do all later
 // appends of this group. The log, which all groups share, does not wait.
 
-// batchBytes is the amount of data in one batch of indirect writes.
-const batchBytes = 4 << 20
+// batchBytes is the amount of data in one batch of indirect writes. largeBatchBytes replaces it for a copy
+// on a disk with a slow flush (volume/copytarget.go).
+const batchBytes, largeBatchBytes = 4 << 20, 8 << 20
 
 // indirectWriteQueue holds the appends that wait for indirect writes on their way to the log. Raft and
 // wal.Log.AwaitQueue bound its size.
@@ -71,8 +72,8 @@ func (g *Group) plan(entries []*raftpb.Entry) []*volume.IndirectWrite {
 	q.entries = appendEntries(q.entries[:0], entries)
 	slowFlush := slices.ContainsFunc(q.entries, isLarge) && g.measureFlush()
 	indirectWrites := g.Volume.Plan(q.entries, func() bool {
-		// Beside small writes the batches stay small, and each would hold up the log's disk for two flushes.
-		return !(slowFlush && !g.opt.OwnDisk && g.HasSmallWrites()) &&
+		// Each sync holds up the small writes on the log's disk for two flushes. Only a copy is worth that.
+		return !(slowFlush && !g.opt.OwnDisk && g.HasSmallWrites() && !g.batchesCopy()) &&
 			g.space.measured().usableBytes() >= g.opt.ReserveBytes && g.allowsIndirectWrites()
 	})
 	clear(q.entries)
@@ -93,9 +94,13 @@ func (g *Group) measureFlush() (slow bool) {
 	if g.opt.OwnDisk {
 		_, took = g.Volume.WritebackBacklog()
 	}
-	g.Volume.SetSlowFlush(took >= wal.SlowFlush)
-	return took >= wal.SlowFlush
+	slow = took >= wal.SlowFlush
+	g.Volume.SetSlowFlush(slow)
+	g.Volume.DetectCopies(slow && !g.opt.OwnDisk)
+	return slow
 }
+
+func (g *Group) batchesCopy() bool { return g.Volume != nil && g.Volume.BatchesCopy() }
 
 func appendEntries(to []volume.Entry, entries []*raftpb.Entry) []volume.Entry {
 	for _, e := range entries {
@@ -116,7 +121,7 @@ func entryOf(e *raftpb.Entry) volume.Entry {
 func (g *Group) indirectWriteLoop() {
 	q := &g.indirectWrites
 	for g.ctx.Err() == nil {
-		n, indirectWrites := q.batch()
+		n, indirectWrites := q.batch(g.batchesCopy())
 		if n == 0 {
 			select {
 			case <-q.due:
@@ -137,20 +142,23 @@ func (g *Group) indirectWriteLoop() {
 
 // batch returns the number of queued appends in the next batch, and their indirect writes. The
 // batch takes no more indirect writes after an append of small entries, because a client is waiting
-// for those.
-func (q *indirectWriteQueue) batch() (n int, indirectWrites []*volume.IndirectWrite) {
+// for those. In a copy it does, or a busy guest would leave each write with a sync of its own.
+func (q *indirectWriteQueue) batch(isCopy bool) (n int, indirectWrites []*volume.IndirectWrite) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	bytes := 0
+	bytes, limit := 0, batchBytes
+	if isCopy {
+		limit = largeBatchBytes
+	}
 	for _, a := range q.appends {
-		if len(a.indirectWrites) > 0 && bytes >= batchBytes {
+		if len(a.indirectWrites) > 0 && bytes >= limit {
 			break
 		}
 		for _, e := range a.Entries {
 			bytes += len(e.GetData())
 		}
-		if len(a.indirectWrites) == 0 && len(a.Entries) > 0 {
-			bytes = batchBytes
+		if len(a.indirectWrites) == 0 && len(a.Entries) > 0 && !isCopy {
+			bytes = limit
 		}
 		n, indirectWrites = n+1, append(indirectWrites, a.indirectWrites...)
 	}

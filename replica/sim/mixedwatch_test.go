@@ -81,6 +81,7 @@ const (
 	referenceToPushed       situation = "a member got a reference to a write that another had pushed to it"
 	referenceRepeated       situation = "an entry was sent whole after its reference"
 	commonMoment            situation = "separate entries took snapshots of one moment beside dependent writes"
+	syncShared              situation = "the runs of a copy shared a sync"
 )
 
 func situations() []situation {
@@ -93,7 +94,7 @@ func situations() []situation {
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
 		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated,
-		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired, recordPrefetched,
+		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired, recordPrefetched, syncShared,
 	}
 }
 
@@ -237,9 +238,7 @@ type watchedLog struct {
 	ofVolume bool
 }
 
-func (l watchedLog) Enabled(_ context.Context, level slog.Level) bool {
-	return l.ofVolume && level >= slog.LevelInfo
-}
+func (l watchedLog) Enabled(context.Context, slog.Level) bool { return l.ofVolume }
 
 func (l watchedLog) WithGroup(string) slog.Handler { return l }
 
@@ -255,7 +254,11 @@ func (l watchedLog) Handle(_ context.Context, r slog.Record) error {
 	for a := range r.Attrs {
 		values[a.Key] = a.Value.String()
 	}
-	l.watch.logged(l.node, values)
+	if r.Level >= slog.LevelInfo {
+		l.watch.logged(l.node, values)
+	} else if values["synced_runs"] != "" {
+		l.watch.reached(syncShared)
+	}
 	return nil
 }
 

@@ -61,7 +61,7 @@ func (w *workload) operations() []action {
 	return []action{
 		{"small-writes", 12, w.smallWrites}, {"large-write", 3, w.largeWrite}, {"deep-writes", 2, w.deepWrites},
 		{"unaligned-writes", 2, w.unalignedWrites}, {"writes-everywhere", 3, w.writesEverywhere},
-		{"copy-image", 4, w.copyImage}, {"discard", 2, w.discard}, {"reuse", 2, w.reuse},
+		{"copy-image", 4, w.copyImage}, {"scattered-copy", 2, w.scatteredCopy}, {"discard", 2, w.discard}, {"reuse", 2, w.reuse},
 		{"resize", 1, w.resize}, {"read", 3, w.readSome},
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
 		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges}, {"snapshot-across", 2, w.snapshotAcross},
@@ -306,6 +306,26 @@ func (w *workload) copyTo(path string) {
 		ops = append(ops, op)
 	}
 	w.change(path, im.written(0, all), ops...)
+}
+
+// scatteredCopy fills a new top layer out of order and at depth, between small writes. Its writes share their syncs
+// on the nodes with a slow flush.
+func (w *workload) scatteredCopy() {
+	const piece = mib/4 + blockBytes
+	path, im := w.someImage()
+	if len(w.snaps) >= maxMixedSnaps {
+		w.deleteSnapshot()
+	}
+	w.snapshotOf(path)
+	all := w.data(mib + (mixedImageBytes-mib)/piece*piece)
+	part := func(off, n int) volume.Op {
+		return volume.Op{Kind: volume.Write, Offset: uint64(off), Data: all[off:][:n]}
+	}
+	var ops []volume.Op
+	for _, i := range w.step.random("order").Perm((len(all) - mib) / piece) {
+		ops = append(ops, part(mib+i*piece, blockBytes), part(mib+i*piece+blockBytes, mib/4))
+	}
+	w.changeAtDepth(8, 0, path, im.written(0, all), slices.Insert(ops, len(ops)/2, part(0, mib)))
 }
 
 func (w *workload) setSize(path string, size int) {

@@ -85,6 +85,9 @@ func (d *modelDisk) submit(op, name string, off, n int64) (end time.Time) {
 				d.writeBack(name, b, b+commandBytes/disk.BlockBytes)
 			}
 		}
+		if strings.Contains(name, "/objects/") {
+			d.flushAfter(time.Now()) // new blocks are durable before the journal names them
+		}
 		fallthrough
 	case op == "sync" && !strings.HasPrefix(name, "log/"), op == "syncdir":
 		return d.flushAfter(d.request(disk.BlockBytes)) // the file system's journal, which the log's preallocated files do not need

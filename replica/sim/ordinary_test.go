@@ -13,7 +13,6 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/volume"
-	"trinas/test/need"
 )
 
 // This file measures the write path on models of an ordinary cluster: gigabit ports, and consumer SSDs.
@@ -119,33 +118,6 @@ func TestHardware_Ports(t *testing.T) {
 			})
 		})
 	}
-}
-
-// Goal: large writes to new blocks share the flushes of a consumer SSD, and a quiet guest beside them waits for
-// few flushes. Method: the writes have the size into which the gateway splits them beside small ones.
-func TestHardware_SlowFlush(t *testing.T) {
-	need.LongRun(t)
-	synctest.Test(t, func(t *testing.T) {
-		r := newOrdinaryRun(t, false)
-		var disks []*modelDisk
-		for _, m := range r.nodes {
-			disks = append(disks, newModelDisk(consumerSSD))
-			m.disk.OnOp(disks[len(disks)-1].hook)
-		}
-		quiet := r.create(r.vol, "quiet")
-		r.longestWrite(1, r.vol, quiet, 200*time.Millisecond)
-		defer r.startWriters(mib/4, 1<<20, 1)()
-		time.Sleep(300 * time.Millisecond)
-		flushes, written, began := disks[1].flushCount(), r.written.Load(), time.Now()
-		longest := r.longestWrite(1, r.vol, quiet, 500*time.Millisecond)
-		mibs := float64(r.written.Load()-written) / mib
-		perMiB := float64(disks[1].flushCount()-flushes) / mibs
-		t.Logf("model: consumer SSD, a copy beside a quiet guest: %.0f MB/s, %.1f flushes per MiB; the quiet guest waits up to %s",
-			mibs*mib/1e6/time.Since(began).Seconds(), perMiB, longest.Round(time.Millisecond))
-		if perMiB > 1.5 || longest > 10*consumerSSD.flush {
-			t.Error("at most 1.5 flushes per MiB are expected, and a wait of ten flushes")
-		}
-	})
 }
 
 // lagOf returns by how much the primary reports a replica to be behind.

@@ -55,7 +55,8 @@ func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 			n++
 		}
 		// If another program has removed the object, reads and verifications report that.
-		if err := v.storeIn(id, all[:n], buf); err != nil && !disk.IsNoSpace(err) && !errors.Is(err, fs.ErrNotExist) {
+		err := v.storeIn(id, all[:n], buf)
+		if errors.Is(err, errSharedSync) || err != nil && !disk.IsNoSpace(err) && !errors.Is(err, fs.ErrNotExist) {
 			return v.fail(fmt.Errorf("write object %s: %w", v.fs.Path(object.Path(id)), err))
 		}
 		all = all[n:]
@@ -63,8 +64,14 @@ func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
 	return nil
 }
 
-// storeIn writes through a descriptor of its own, and syncs only those writes. Syncing all dirty data of a
-// guest's image could take seconds.
+// errSharedSync is final even on a full disk, because the kernel may have dropped applied writes.
+var errSharedSync = errors.New("sync failed")
+
+// storeIn writes through a descriptor of its own. Linux reports a failed write-back to each descriptor, so a
+// sync here hides none from the checkpoint.
+//
+// The writes of a copy share one sync, unless the object has so much dirty data that this could take seconds.
+// Otherwise each run is a synced write, which leaves that data alone.
 func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 	file, err := v.fs.Open(object.Path(id), disk.ReadWrite)
 	if err != nil {
@@ -74,7 +81,7 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 	if short, err := v.endsTooEarly(id, file, all[len(all)-1].end); err != nil || short {
 		return err // the writes go through the log, and Apply records the loss
 	}
-	w := &runWriter{file: file, buf: buf[:0]}
+	w := &runWriter{file: file, buf: buf[:0], sharesSync: v.BatchesCopy() && len(all) > 1 && v.objects.TakeBacklog(id)}
 	indirectEntries := make([]indirectRecord, len(all))
 	for i, d := range all {
 		// Up to release 0.3.0, a verification gives holes the checksum of zeros, and takes other bytes there for damage.
@@ -88,8 +95,11 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 			return err
 		}
 	}
-	if err := w.flush(); err != nil {
+	if err := w.finish(); err != nil {
 		return err
+	}
+	if w.sharedRuns > 1 { // TestMixed and test/powercut look for this
+		v.opt.Log.With("volume", v.Info().Name).Debug("runs of a copy share a sync", "object", id, "synced_runs", w.sharedRuns)
 	}
 	for i, d := range all {
 		d.indirectRecord, d.entry = indirectEntries[i], nil
@@ -155,6 +165,9 @@ type runWriter struct {
 	file disk.File
 	buf  []byte
 	off  uint64
+
+	sharesSync bool // the runs are durable only after finish
+	sharedRuns int
 }
 
 // buffer returns the memory for a piece's bytes.
@@ -170,10 +183,26 @@ func (w *runWriter) buffer(p piece) ([]byte, error) {
 	return w.buf[len(w.buf)-n:], nil
 }
 
-func (w *runWriter) flush() (err error) {
-	if len(w.buf) > 0 {
-		err = w.file.WriteSync(w.buf, int64(w.off))
-	}
+func (w *runWriter) flush() error {
+	run := w.buf
 	w.buf = w.buf[:0]
-	return err
+	switch {
+	case len(run) == 0:
+		return nil
+	case w.sharesSync:
+		w.sharedRuns++
+		return w.file.WriteDirect(run, int64(w.off))
+	}
+	return w.file.WriteSync(run, int64(w.off))
+}
+
+// finish returns once all runs are durable.
+func (w *runWriter) finish() error {
+	if err := w.flush(); err != nil || w.sharedRuns == 0 {
+		return err
+	}
+	if err := w.file.Sync(); err != nil {
+		return fmt.Errorf("%w: %w", errSharedSync, err)
+	}
+	return nil
 }

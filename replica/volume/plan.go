@@ -27,6 +27,7 @@ const (
 )
 
 // longRunBytes replaces minIndirectBytes on a disk with a slow flush, because each run takes two flushes.
+// The runs of a copy share them (copytarget.go).
 const longRunBytes = MaxIOBytes
 
 // SetSlowFlush says whether the volume's disk takes milliseconds for a flush, during which it serves no
@@ -83,6 +84,8 @@ type indirectWrites struct {
 	ahead   []footprint // those of the entries after passed and barrier
 	last    uint64      // of the log
 
+	copyTarget copyTarget
+
 	waiting []*IndirectWrite // not applied, by index
 	cut     []*IndirectWrite // whose entries the log has replaced
 	applied []footprint      // of indirect entries that the log may not know to be committed
@@ -105,7 +108,10 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 		if r.off < r.end && s.op.Kind == Write {
 			v.prefetchPlanned(&s.op, e.Index, s.passed)
 		}
-		if r.large && s.isInUndisturbedStream(r) && (!v.slowFlush.Load() || s.isInLongRun(r)) && wanted() {
+		if r.large {
+			v.noteLargeWrite(r)
+		}
+		if r.large && s.isInUndisturbedStream(r) && (!v.slowFlush.Load() || v.BatchesCopy() || s.isInLongRun(r)) && wanted() {
 			if d := v.planWrite(e, r); d != nil {
 				s.waiting, planned = append(s.waiting, d), append(planned, d)
 			}
@@ -143,16 +149,18 @@ func (s *indirectWrites) isInUndisturbedStream(r footprint) bool {
 	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) {
 		return false
 	}
-	stream := r.end - r.off
+	return !slices.ContainsFunc(s.ahead, r.meets) && s.streamWith(r) >= streamBytes
+}
+
+// streamWith returns the bytes of a write and of the large ones ahead of it.
+func (s *indirectWrites) streamWith(r footprint) uint64 {
+	bytes := r.end - r.off
 	for _, other := range s.ahead {
-		if other.meets(r) {
-			return false
-		}
 		if other.large {
-			stream += other.end - other.off
+			bytes += other.end - other.off
 		}
 	}
-	return stream >= streamBytes
+	return bytes
 }
 
 // isInLongRun reports whether a write and the large ones ahead of it cover longRunBytes without a gap.

@@ -44,6 +44,30 @@ func (s *Store) Backlog() backlog.Report {
 	return backlog.Report{Backlog: (s.dirtyWork + s.syncingWork).Time(perSeek), PerSeek: perSeek}
 }
 
+// TakeBacklog reports whether a sync of an object would have at most hurryBacklog of dirty data to write. If so,
+// the caller is expected to sync the file. The data leaves the backlog, because its write-back would make the disk
+// seem faster than it is. The next Flush syncs the object all the same.
+func (s *Store) TakeBacklog(id ID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.open[id]
+	if o == nil {
+		return true
+	}
+	var work backlog.Cost
+	if o.captured {
+		work = s.syncingWork // it may be this object's
+	}
+	for _, d := range o.dirty {
+		work += d.work()
+	}
+	if work.Time(s.speed.PerSeek()) > hurryBacklog {
+		return false
+	}
+	s.takeDirty(o)
+	return true
+}
+
 // AssumeSpeed sets the disk's time for a seek, until write-back has measured it.
 func (s *Store) AssumeSpeed(perSeek time.Duration) {
 	s.mu.Lock()

@@ -61,6 +61,7 @@ type Options struct {
 	Proxmox bool
 
 	Profiles bool // the agents serve Node.Profile
+	Debug    bool // the agents log at that level
 
 	Config string // more of every agent's configuration: tables that the lab does not write itself
 }
@@ -118,7 +119,7 @@ func Open(ctx context.Context, opt Options) (*Lab, error) {
 		if opt.RuntimeDir != "" {
 			n.setSocket(filepath.Join(opt.RuntimeDir, n.Name+".sock"))
 		}
-		n.hasStateDir, n.profiles = opt.StateDir, opt.Profiles
+		n.hasStateDir, n.profiles, n.debug = opt.StateDir, opt.Profiles, opt.Debug
 		n.openNFS, n.config, n.Witness = opt.OpenNFS, opt.Config, opt.Witness && i == opt.Nodes-1
 		if err := n.configure(); err != nil {
 			return nil, errors.Join(err, l.Close(), os.RemoveAll(dir))

@@ -34,6 +34,7 @@ type Node struct {
 	openNFS     bool
 	hasStateDir bool
 	profiles    bool
+	debug       bool
 	config      string // more tables
 	proxmox     string // pve.dir, with a second network; else "": the host's Proxmox is none of the lab's business
 	control     *control.Client
@@ -87,6 +88,9 @@ func (n *Node) configure() error {
 	fmt.Fprintf(&b, "data_dir = %q\n", n.DataDir())
 	if n.hasStateDir {
 		fmt.Fprintf(&b, "state_dir = %q\n", n.stateDir())
+	}
+	if n.debug {
+		b.WriteString("log_level = \"debug\"\n")
 	}
 	fmt.Fprintf(&b, "[pve]\ndir = %q\n", n.proxmox)
 	fmt.Fprintf(&b, "[control]\nsocket = %q\n", n.Socket())

@@ -24,6 +24,8 @@ const (
 	wantedUnflushed = 8 // sectors at a cut
 	// slowdown is that of the host's clock. By the real one, the agents' heartbeats alone would keep it busy.
 	slowdown = 10
+	// slowFlush is so long that writes queue up for the disks, and not for the emulated CPU.
+	slowFlush = slowdown * 30 * time.Millisecond
 	// kernelArgs make it trust that clock, and leave out work that is slow to emulate.
 	kernelArgs = "tsc=reliable no_timer_check cryptomgr.notests init_on_alloc=0 norandmaps"
 )
@@ -74,7 +76,6 @@ func (h *host) open(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		d.SetModel(blockdev.Model{Volatile: true})
 		h.disks = append(h.disks, d)
 	}
 	h.place, err = lab.OpenHost(ctx, h.layout.Name)
@@ -117,6 +118,7 @@ func (h *host) cutRepeatedly(ctx context.Context) error {
 func (h *host) runUntilCut(ctx context.Context, boot int) (report string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
+	h.setFlushTime(0)
 	// Emulated vector instructions are slower than plain code. Without RDRAND, programs would wait for entropy.
 	args := []string{"-cpu", "qemu64,+rdrand"}
 	attach := func(name, file, options string) {
@@ -129,7 +131,7 @@ func (h *host) runUntilCut(ctx context.Context, boot int) (report string, err er
 		attach(fmt.Sprint("disk", i), d.Path, "cache=none,discard=unmap")
 	}
 	m, err := h.image.Start(ctx, h.place, vm.Options{Name: fmt.Sprint("boot", boot), Dir: h.files, MemoryMiB: memoryMiB, Slowdown: slowdown, QEMU: args,
-		Args: kernelArgs + fmt.Sprintf(" layout=%s round=%d,%d,%d", h.layout.Name, h.seed, boot, h.layout.Cuts)})
+		Args: kernelArgs + fmt.Sprintf(" layout=%s round=%d,%d,%d batched=%t", h.layout.Name, h.seed, boot, h.layout.Cuts, h.batched)})
 	if err != nil {
 		return "", err
 	}
@@ -140,6 +142,12 @@ func (h *host) runUntilCut(ctx context.Context, boot int) (report string, err er
 		time.Sleep(100 * time.Microsecond)
 	}
 	return report, err
+}
+
+func (h *host) setFlushTime(each time.Duration) {
+	for _, d := range h.disks {
+		d.SetModel(blockdev.Model{Volatile: true, Flush: each})
+	}
 }
 
 func (h *host) unflushed() (sectors int) {
@@ -169,6 +177,9 @@ func (h *host) awaitRequest(m *vm.Machine) (report string, err error) {
 		text = lines[len(lines)-1]
 		for _, line := range lines[:len(lines)-1] {
 			fmt.Fprintln(log, time.Now().Format(time.TimeOnly), line)
+			if line == inside.SlowFlushLine {
+				h.setFlushTime(slowFlush)
+			}
 			if report, found := strings.CutPrefix(line, inside.CutPrefix); found {
 				return report, nil
 			}

@@ -29,6 +29,7 @@ type options struct {
 	layouts        []inside.Layout
 	cuts           int
 	seed           uint64
+	batched        bool
 }
 
 func main() {
@@ -53,6 +54,7 @@ func main() {
 	})
 	flag.IntVar(&opt.cuts, "cuts", 0, "the number of cuts for each layout (default: 15 on each ZFS, and 10 on the others)")
 	flag.Uint64Var(&opt.seed, "seed", 0, "chooses the guests' steps, the moments and the lost sectors (default: a fresh one)")
+	flag.BoolVar(&opt.batched, "batched", false, "cut only during batched copies")
 	flag.Parse()
 	opt.seed = cmp.Or(opt.seed, 1+rand.Uint64N(1_000_000))
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -82,7 +84,8 @@ func run(ctx context.Context, opt options) error {
 		layout.Cuts = cmp.Or(opt.cuts, layout.Cuts)
 		hosts.Go(func() {
 			if results[i] = testLayout(ctx, opt, layout); results[i] != nil && ctx.Err() == nil {
-				fmt.Printf("%s has failed. Repeat it with: make power-cuts POWER_FLAGS=\"-layouts %[1]s -cuts %d -seed %d\"\n", layout.Name, layout.Cuts, opt.seed)
+				fmt.Printf("%s has failed. Repeat it with: make power-cuts POWER_FLAGS=\"-layouts %[1]s -cuts %d -seed %d -batched=%t\"\n",
+					layout.Name, layout.Cuts, opt.seed, opt.batched)
 			}
 		})
 	}

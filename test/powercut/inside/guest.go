@@ -78,6 +78,9 @@ func (g *guest) do(ctx context.Context, s step) error {
 
 func (g *guest) write(ctx context.Context, s step) (err error) {
 	data := fill(make([]byte, s.end-s.off), s.off, s.content)
+	if g.model.kind == batchGuest {
+		return g.writeStripe(ctx, s.off, data)
+	}
 	if g.model.kind != nbdGuest {
 		return g.file.Write(ctx, data, int64(s.off))
 	}

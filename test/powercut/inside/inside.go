@@ -110,7 +110,7 @@ func (r *round) setUp(ctx context.Context) (err error) {
 	if r.random.IntN(2) == 0 {
 		config += "incremental_above = \"1\"\n"
 	}
-	if r.lab, err = lab.Open(ctx, lab.Options{Binary: "/bin/trinas", Nodes: nodes, Config: config}); err != nil {
+	if r.lab, err = lab.Open(ctx, lab.Options{Binary: "/bin/trinas", Nodes: nodes, Config: config, Debug: true}); err != nil {
 		return err
 	}
 	for k := range guestKinds {

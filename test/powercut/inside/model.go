@@ -19,14 +19,19 @@ const (
 type guestKind int
 
 const (
-	nbdGuest  guestKind = iota // writes, discards and snapshots
-	nfsGuest                   // writes, runs of zeros, truncations and snapshots
-	copyGuest                  // fills a new image again and again
+	nbdGuest   guestKind = iota // writes, discards and snapshots
+	nfsGuest                    // writes, runs of zeros, truncations and snapshots
+	copyGuest                   // fills a new image again and again
+	batchGuest                  // does that with scattered writes at depth (batchedcopy.go)
 	guestKinds
 )
 
-func (k guestKind) image() string  { return [guestKinds]string{"nbd.raw", "nfs.raw", "copy.raw"}[k] }
-func (k guestKind) sizeBytes() int { return [guestKinds]int{2 * mib, mib, 7 * mib}[k] }
+func (k guestKind) image() string {
+	return [guestKinds]string{"nbd.raw", "nfs.raw", "copy.raw", "batch.raw"}[k]
+}
+func (k guestKind) sizeBytes() int {
+	return [guestKinds]int{2 * mib, mib, 7 * mib, stripes * stripeBytes}[k]
+}
 
 type action int
 
@@ -84,10 +89,14 @@ func (m *model) next() step {
 	size, random := m.kind.sizeBytes(), m.random(0, m.done)
 	s := step{content: random.Uint64() | 1}
 	switch {
-	case m.done == 0 || m.kind == copyGuest && m.done%copySteps == 0:
+	case m.done == 0 || m.kind == copyGuest && m.done%copySteps == 0 || m.kind == batchGuest && m.done%(stripes+1) == 0:
 		return step{action: recreate, end: size}
 	case m.kind == copyGuest:
 		s.off, s.end = copyRange(m.done%copySteps - 1)
+		return s
+	case m.kind == batchGuest:
+		s.end = m.done % (stripes + 1) * stripeBytes
+		s.off = s.end - stripeBytes
 		return s
 	case m.done%snapshotSteps == 0:
 		return step{action: takeSnapshot, snapshot: fmt.Sprintf("s%06d", m.done)}

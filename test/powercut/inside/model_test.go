@@ -12,7 +12,11 @@ func TestModel(t *testing.T) {
 	seen := map[action]bool{}
 	for kind := range guestKinds {
 		m, image := newModel(kind, 1, 0), make([]byte, kind.sizeBytes())
-		for range copySteps + 1 {
+		steps := copySteps + 1
+		if kind == batchGuest {
+			steps = stripes + 2
+		}
+		for range steps {
 			s, before := m.next(), bytes.Clone(image)
 			seen[s.action] = true
 			fill(image[s.off:s.end], s.off, s.content)

@@ -32,7 +32,12 @@ type workload struct {
 }
 
 func (w *workload) moments() []moment {
+	batchedCopy := moment{"a batched copy", 300 * time.Millisecond, w.startBatchedCopy}
+	if os.Getenv("batched") == "true" {
+		return []moment{batchedCopy}
+	}
 	return []moment{
+		batchedCopy,
 		{"a checkpoint", 200 * time.Millisecond, w.awaitCheckpoint},
 		{"a resync", 2 * time.Second, w.causeResync},
 		{"a merge", 200 * time.Millisecond, w.awaitMerge},
@@ -52,7 +57,8 @@ func (r *round) workUntilMoment(ctx context.Context) (report string, err error) 
 	for i, g := range r.guests {
 		g.moveTo(r.lab.Nodes[order[i%2]])
 	}
-	if w.emptyCopy(ctx); r.boot == 0 {
+	w.emptyCopy(ctx, r.guests[batchGuest])
+	if w.emptyCopy(ctx, r.guests[copyGuest]); r.boot == 0 {
 		w.copyImage(ctx, func() {}) // a node's first indirect write needs all nodes, and causeResync stops one
 	}
 	go w.runGuest(ctx, r.guests[nbdGuest])
@@ -108,9 +114,7 @@ func (w *workload) awaitStep(matches func(step) bool) func(context.Context) erro
 func (w *workload) copyImage(ctx context.Context, atLargeWrites func()) {
 	w.turn.Lock()
 	defer w.turn.Unlock()
-	if err := w.awaitMetric(ctx, "trinas_volume_merge_backlog_layers", func(_ string, layers float64) bool { return layers == 0 }); err != nil {
-		w.fail(err)
-	}
+	w.awaitNoMerges(ctx)
 	w.say("a copy begins")
 	bypassed := false
 	for n := 0; n < copySteps-1 && ctx.Err() == nil; n++ {
@@ -127,9 +131,14 @@ func (w *workload) copyImage(ctx context.Context, atLargeWrites func()) {
 	}
 }
 
+func (w *workload) awaitNoMerges(ctx context.Context) {
+	if err := w.awaitMetric(ctx, "trinas_volume_merge_backlog_layers", func(_ string, layers float64) bool { return layers == 0 }); err != nil {
+		w.fail(err)
+	}
+}
+
 // emptyCopy skips the rest of the last copy, and creates its image again.
-func (w *workload) emptyCopy(ctx context.Context) {
-	g := w.guests[copyGuest]
+func (w *workload) emptyCopy(ctx context.Context, g *guest) {
 	for g.model.next().action != recreate {
 		g.model.advance()
 	}

@@ -1,0 +1,72 @@
+package inside
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+)
+
+// On a disk with a slow flush, the scattered writes of a copy share one sync (replica/volume/copytarget.go).
+// Each step of the batchGuest fills a stripe: a write of 1 MiB, and then pairs of a small and a large one.
+const (
+	stripePairs, pairBytes = 8, blockBytes + mib/4
+	stripeBytes            = mib + stripePairs*pairBytes
+	stripes                = 7
+	// The first stripes are written at depth 1. The agents measure the flush meanwhile, and detect the copy.
+	shallowStripes = 2
+)
+
+// SlowFlushLine on the console asks for disks with a slow flush, until the next cut.
+const SlowFlushLine = "slow down the flushes"
+
+func (g *guest) writeStripe(ctx context.Context, off int, data []byte) error {
+	bounds := []int{0, mib}
+	for at := mib; at < stripeBytes; at += pairBytes {
+		bounds = append(bounds, at+blockBytes, at+pairBytes)
+	}
+	var writes sync.WaitGroup
+	errs := make([]error, len(bounds)-1)
+	for i := range errs {
+		writes.Go(func() {
+			file := g.node.File(volumeName, batchGuest.image(), false)
+			defer file.Close()
+			errs[i] = file.Write(ctx, data[bounds[i]:bounds[i+1]], int64(off+bounds[i]))
+		})
+		if off < shallowStripes*stripeBytes {
+			writes.Wait()
+		}
+	}
+	writes.Wait()
+	return errors.Join(errs...)
+}
+
+// startBatchedCopy returns when a stripe has been acknowledged, and each node has had runs that shared a sync.
+// The next stripe is in flight then. The other guests rest, because their snapshots would prevent indirect writes.
+func (w *workload) startBatchedCopy(ctx context.Context) (err error) {
+	w.turn.Lock() // until the cut
+	w.awaitNoMerges(ctx)
+	fmt.Println(SlowFlushLine)
+	g := w.guests[batchGuest]
+	for range stripes - 1 {
+		w.takeStep(ctx, g)
+		if err = w.expectSharedSyncs(); err == nil {
+			go w.takeStep(ctx, g)
+			break
+		}
+	}
+	return err
+}
+
+func (w *workload) expectSharedSyncs() error {
+	for _, n := range w.lab.Nodes {
+		if log, err := os.ReadFile(n.LogFile()); err != nil {
+			return err
+		} else if !bytes.Contains(log, []byte("synced_runs=")) {
+			return fmt.Errorf("no runs have shared a sync on %s: adapt writeStripe to the agent's rules", n.Name)
+		}
+	}
+	return nil
+}

@@ -1,11 +1,26 @@
 package lab
 
 import (
+	"context"
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"time"
+
+	"trinas/replica"
 )
+
+// awaitNoLag waits until all replicas of the volume v have every committed entry. UpToDate alone allows for megabytes.
+func (u *play) awaitNoLag(primary *Node) {
+	u.t.Helper()
+	u.must(primary.Await(u.ctx, "no replica of volume v lags", func(ctx context.Context) (bool, error) {
+		v, err := primary.Volume(ctx, "v")
+		return err == nil && !slices.ContainsFunc(v.Replicas, func(r replica.ReplicaStatus) bool {
+			return r.State != replica.UpToDate || r.LagEntries > 0
+		}), err
+	}))
+}
 
 // Goal: references and compression are used only between nodes that know them, whichever node is the primary. A
 // release 0.5.0 beside them stays connected, and all replicas end up equal. Method: the ports are the limit, and
@@ -13,7 +28,7 @@ import (
 func TestReferences_BesideOlderRelease(t *testing.T) {
 	t.Parallel()
 	old := programAt(t, release050)
-	u := newPlay(t, 3*time.Minute, Options{Nodes: 3, Config: unlimitedVerify})
+	u := newPlay(t, 5*time.Minute, Options{Nodes: 3, Config: unlimitedVerify})
 	n1, n2, n3 := u.lab.Nodes[0], u.lab.Nodes[1], u.lab.Nodes[2]
 	n3.binary = old
 	u.must(u.lab.Form(u.ctx))
@@ -49,10 +64,21 @@ func TestReferences_BesideOlderRelease(t *testing.T) {
 		write(true, n1, n2, n3)
 		write(false, n1, n2, n3) // the congested links compress this
 	}
-	u.must(n1.AwaitUpToDate(u.ctx, "v", n3.Name))
+	// The primary sends no references while either secondary is far behind. One may be so by now, and on a busy machine
+	// it could fall behind again. So each of the counted writes begins when both have all earlier ones.
+	image, err := n2.OpenImages(u.ctx, "v", n2.Name)
+	u.must(err)
+	defer image.Close()
+	one := Scattered(writeBytes, 1, 16<<20)
+	one.Count, one.Random = 1, true
+	u.awaitNoLag(n1)
 	before, err := n2.ReceivedBytes()
 	u.must(err)
-	write(true, n2)
+	for range writes {
+		_, err := image.Write(u.ctx, one)
+		u.must(err)
+		u.awaitNoLag(n1)
+	}
 	after, err := n2.ReceivedBytes()
 	if u.must(err); after-before > writes*writeBytes*3/4 {
 		t.Errorf("n2 has written %d bytes, and received %d", writes*writeBytes, after-before)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"trinas/replica/internal/flow"
 	"trinas/replica/internal/incarnation"
 	"trinas/replica/internal/link"
 	"trinas/replica/transport"
@@ -108,4 +109,11 @@ func (net *network) UnpaddedProbes() uint64 {
 		return t.UnpaddedProbes()
 	}
 	return 0
+}
+
+var _ flow.CongestionReporter = (*transport.Transport)(nil)
+
+func (net *network) Congested(node uint64) bool {
+	t, ok := net.Network.(flow.CongestionReporter)
+	return ok && t.Congested(node)
 }

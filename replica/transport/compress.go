@@ -36,19 +36,36 @@ type compressor struct {
 	buf       []byte
 }
 
-// sample looks at the socket if that is due. The writer calls it after it has written a batch.
-func (z *compressor) sample(w *wire) {
-	if carried := w.carried.Load(); z.enabled && carried-z.sampledAt >= sampleBytes {
-		z.sampledAt, z.congested = carried, z.congested<<1
-		if w.waitsForLink() {
-			z.congested |= 1
-		}
+// sample looks at the socket if that is due, and reports whether it was. The writer calls it after it has written a batch.
+func (z *compressor) sample(w *wire) bool {
+	carried := w.carried.Load()
+	if carried-z.sampledAt < sampleBytes {
+		return false
 	}
+	if z.sampledAt, z.congested = carried, z.congested<<1; w.waitsForLink() {
+		z.congested |= 1
+	}
+	return true
+}
+
+func (z *compressor) linkIsLimit() bool { return bits.OnesCount8(z.congested) >= leastCongested }
+
+// sample passes a new sample of the queue's connection on to Transport.Congested.
+func (q *raftQueue) sample(c *conn) {
+	if c.compressor.sample(c.wire) {
+		q.budget.congested.Store(c.compressor.linkIsLimit())
+	}
+}
+
+// Congested reports whether the latest entries for a node have waited for a link of less than 400 MB/s.
+func (t *Transport) Congested(node NodeID) bool {
+	p := t.peer(node)
+	return p != nil && p.queues[bulkLane-1].budget.congested.Load()
 }
 
 // begin reports whether payloads are to be compressed now. It invalidates the earlier results of pack.
 func (z *compressor) begin() bool {
-	active := bits.OnesCount8(z.congested) >= leastCongested
+	active := z.enabled && z.linkIsLimit()
 	if z.buf = z.buf[:0]; !active || cap(z.buf) > 8*flushBytes {
 		z.buf = nil
 	}

@@ -56,6 +56,9 @@ func TestCompression(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			const rounds = 16
 			one, two := startCongestedPair(t, func(o *Options) { o.NoCompression = c.off })
+			if one.Congested(2) {
+				t.Error("an unused link is congested")
+			}
 			for i := range rounds {
 				m := appMessage(uint64(i+1), c.data)
 				m.Raft.Entries = append(m.Raft.Entries, &raftpb.Entry{Data: []byte("small")}, &raftpb.Entry{Data: c.data[:8192]})
@@ -64,6 +67,9 @@ func TestCompression(t *testing.T) {
 				if answer, err := one.Call(c.ctx, 2, c.data); err != nil || !bytes.Equal(answer, c.data) {
 					t.Fatalf("the answer has %d bytes: %v", len(answer), err)
 				}
+			}
+			if !one.Congested(2) {
+				t.Error("the link is not reported as congested")
 			}
 			whole := int64(rounds * len(c.data))
 			if entries, calls := one.carriedTo(bulkLane), one.carriedTo(callLane); (entries < whole/2) != c.entries || (calls < whole) != c.calls {

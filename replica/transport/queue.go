@@ -49,6 +49,7 @@ type queued struct {
 type queueBudget struct {
 	limitBytes int64
 	bytes      atomic.Int64
+	congested  atomic.Bool // their link is the limit, by the latest sample of any of them
 }
 
 func newRaftQueue(budget *queueBudget) *raftQueue {
@@ -154,7 +155,7 @@ func (q *raftQueue) write(c *conn) error {
 		if err == nil {
 			err = c.wire.flush()
 		}
-		if c.compressor.sample(c.wire); err == nil {
+		if q.sample(c); err == nil {
 			err = c.renewKeysIfDue()
 		}
 		q.wrote(c, batch, false)
@@ -185,7 +186,7 @@ func (q *raftQueue) writeNow() bool {
 	if err != nil {
 		c.fail(err)
 	}
-	c.compressor.sample(c.wire)
+	q.sample(c)
 	return !q.wrote(c, batch, !all)
 }
 

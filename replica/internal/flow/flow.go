@@ -20,3 +20,9 @@ func Of(ctx context.Context) ID {
 	id, _ := ctx.Value(key{}).(ID)
 	return id
 }
+
+// CongestionReporter is a network that knows its busy links.
+type CongestionReporter interface {
+	// Congested reports whether the latest entries for a node have waited for a slow link. It does not block.
+	Congested(node uint64) bool
+}

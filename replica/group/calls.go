@@ -19,6 +19,7 @@ import (
 //	do       | kind 1 | group 8 | operation ... |   ->  | status 1 | primary 8 | result ... |
 //	copied   | kind 1 | group 8 | token 16 | third 8 | operation ... |  ->  the same
 //	keep     | kind 1 | group 8 | token 16 | operation ... |            ->  empty
+//	relay    | kind 1 | group 8 | token 16 | second 8 | operation ... | ->  empty
 //	stay     | kind 1 | group 8 |                   ->  empty
 //	propose  | kind 1 | group 8 | entry ... |       ->  | status 1 | primary 8 | index 8 | errno 2 |
 //	transfer | kind 1 | group 8 | to 8 |            ->  empty
@@ -46,6 +47,7 @@ const (
 	callDoCopied = 28 // so are 25 to 27
 	callKeep     = 29
 	callStay     = 30
+	callRelay    = 31
 
 	CallHeadBytes   = 9
 	answerHeadBytes = 9
@@ -72,7 +74,7 @@ var ErrNoGroup = errors.New("the volume has no replica in service here")
 func IsCall(kind byte) bool {
 	switch kind {
 	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant, callEntries, callBlocks, callChecked,
-		callDoCopied, callKeep, callStay:
+		callDoCopied, callKeep, callStay, callRelay:
 		return true
 	}
 	return false
@@ -112,6 +114,8 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 		return g.answerDo(ctx, body[copiedWriteBytes:], reply, decodeCopiedWrite(from, body))
 	case req[0] == callKeep && len(body) >= copies.TokenBytes:
 		return g.forwarder.answerKeep(copies.Token(body), body[copies.TokenBytes:], reply)
+	case req[0] == callRelay && len(body) >= copiedWriteBytes:
+		return g.answerRelay(ctx, copies.Token(body), word(body[copies.TokenBytes:]), body[copiedWriteBytes:], reply)
 	case req[0] == callStay:
 		g.view.Load().chosen.Store(true)
 		return reply, nil

@@ -91,10 +91,17 @@ func (g *Group) Forward(ctx context.Context, v *View, enc []byte, op *volume.Op,
 	return hint, err
 }
 
-// shouldPush leaves out writes of partial blocks, because the leader may have to complete those.
+// isPushable leaves out writes of partial blocks, because the leader may have to complete those.
+func isPushable(op *volume.Op) bool {
+	return op.Kind == volume.Write && len(op.Data) >= admit.LargeBytes && (op.Offset|uint64(len(op.Data)))%blockBytes == 0
+}
+
+func (f *forwarder) hasGoodLink(node uint64) bool {
+	return !isLinkFaulty(f.host, node) && !f.host.OnFallback(node)
+}
+
 func (f *forwarder) shouldPush(plan *forwardingPlan, op *volume.Op) bool {
-	return plan.Push && len(op.Data) >= admit.LargeBytes && (op.Offset|uint64(len(op.Data)))%blockBytes == 0 &&
-		!isLinkFaulty(f.host, plan.Third) && !f.host.OnFallback(plan.Third) && int64(f.clock()) >= f.noPushBefore.Load()
+	return plan.Push && isPushable(op) && f.hasGoodLink(plan.Third) && int64(f.clock()) >= f.noPushBefore.Load()
 }
 
 // push sends a write to the third member, and reports whether that has kept it. The leader hears of the

@@ -158,6 +158,7 @@ type Group struct {
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads
 	forwarder         forwarder
+	relayer           relayer
 	readBuffers       sync.Pool // of *[]byte, for queryOwnDisk
 
 	view           atomic.Pointer[View]
@@ -409,6 +410,7 @@ func (g *Group) createRules(c Config) {
 	g.entryFilter = entryFilter{space: &g.space, applied: &g.applied, freeAheadSoon: g.freeAheadSoon}
 	g.pacer.queue = g.proposed.queue
 	g.pacer.reset(0, opt)
+	g.relayer.init()
 	g.forwarder = forwarder{group: g.ID, net: g.net, host: g.host, store: opt.Copies, clock: opt.Clock, log: g.Log}
 	g.links = linkWatch{self: g.self, host: g.host, election: opt.Election, voters: g.Voters, reported: map[uint64]reportedCost{}}
 	g.witnessTracker = witnessTracker{self: g.self, election: opt.Election, heartbeat: opt.Heartbeat, host: g.host, net: g.net,

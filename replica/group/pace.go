@@ -9,6 +9,8 @@ import (
 	"trinas/replica/group/internal/admit"
 	"trinas/replica/group/internal/traffic"
 	"trinas/replica/internal/backlog"
+	"trinas/replica/internal/flow"
+	"trinas/replica/internal/lead"
 )
 
 // The leader paces writes for two reasons. The log may be on a much faster disk than a volume's objects, so each
@@ -83,6 +85,7 @@ func (g *Group) paceWrites(now time.Duration) {
 	}
 	reports, nodes, voters := make([]backlog.Report, 0, 8), make([]uint64, 0, 8), 0
 	followers := make([]traffic.Follower, 0, 8)
+	links, _ := g.net.(flow.CongestionReporter)
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if !pr.IsLearner {
 			voters++
@@ -100,9 +103,11 @@ func (g *Group) paceWrites(now time.Duration) {
 			impaired := pr.IsLearner || pr.State == tracker.StateSnapshot || l.resyncing || l.slowLog || l.diskStalled ||
 				isLinkFaulty(g.host, id) || !m.heardWithin(silentBeats*g.opt.Heartbeat, now)
 			followers = append(followers, traffic.Follower{ID: id, Match: pr.Match, Alive: alive, Impaired: impaired,
-				KeepsCopies: l.keepsCopies, PortBytesPerSecond: l.portBytesPerSecond})
+				KeepsCopies: l.keepsCopies, PortBytesPerSecond: l.portBytesPerSecond, Relays: l.release == lead.Ranks,
+				Congested: links != nil && links.Congested(id), OnFallback: g.host.OnFallback(id)})
 		}
 	})
 	g.pacer.paceByDisks(reports, nodes, voters/2+1)
 	g.pacer.paceByLogs(g.earlyApply.committed, followers)
+	g.relayer.tick(g.pacer.Director, followers)
 }

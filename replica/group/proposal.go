@@ -34,6 +34,7 @@ type proposal struct {
 	// The holders have a copy of data, and get reference instead (references.go). 0 stands for none.
 	reference []byte
 	holders   [2]uint64
+	origin    uint64 // the holder that has forwarded the write, or 0
 
 	// cancelled is closed when the proposer gives up. From then on the entry is no longer appended.
 	cancelled <-chan struct{}

@@ -20,10 +20,11 @@ const entryReference raftpb.EntryType = 100
 // referenceTime is how long a reference may wait to be sent. Its copy expires a good while later.
 const referenceTime = copies.KeepTime / 3
 
-// copiedWrite describes the copies of a forwarded write.
+// copiedWrite describes the copies of a forwarded or relayed write.
 type copiedWrite struct {
 	token   copies.Token
-	holders [2]uint64 // the origin, and the member to which that has pushed the write or 0
+	holders [2]uint64 // the second has it from the first, or is 0
+	origin  uint64    // the first holder if that has forwarded the write, or 0
 	// referenced is set once the write was proposed with a reference. It belongs to the request's goroutine.
 	referenced bool
 }
@@ -32,14 +33,15 @@ type copiedWrite struct {
 const copiedWriteBytes = copies.TokenBytes + 8
 
 func decodeCopiedWrite(origin uint64, b []byte) *copiedWrite {
-	return &copiedWrite{token: copies.Token(b), holders: [2]uint64{origin, binary.LittleEndian.Uint64(b[copies.TokenBytes:])}}
+	return &copiedWrite{token: copies.Token(b), origin: origin,
+		holders: [2]uint64{origin, binary.LittleEndian.Uint64(b[copies.TokenBytes:])}}
 }
 
-// attach gives a proposal its reference, if its entry is still the forwarded operation enc. A copy serves
+// attach gives a proposal its reference, if its entry is still the copied operation enc. A copy serves
 // only one entry. c may be nil.
 func (c *copiedWrite) attach(p *proposal, enc []byte) {
 	if c != nil && !c.referenced && &p.data[0] == &enc[0] {
-		p.reference, p.holders, c.referenced = copies.Reference(c.token, p.data), c.holders, true
+		p.reference, p.holders, p.origin, c.referenced = copies.Reference(c.token, p.data), c.holders, c.origin, true
 	}
 }
 
@@ -58,7 +60,7 @@ func (g *Group) noteReferences(entries []*raftpb.Entry) {
 	}
 	for i, e := range entries[len(entries)-len(g.accepted):] {
 		p := g.accepted[i]
-		g.pacer.NoteEntry(e.GetIndex(), len(p.data), p.holders[0])
+		g.pacer.NoteEntry(e.GetIndex(), len(p.data), p.origin)
 		for _, holder := range p.holders {
 			// Until a member has answered, its appends carry the checksum of the preceding entry, which a miss
 			// would invalidate.

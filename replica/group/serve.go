@@ -19,6 +19,9 @@ import (
 // other one never does, so it cannot overtake a later mutation. For a mutation, enc is the encoding
 // of op. The caller may reuse enc after Serve returns.
 func (g *Group) Serve(ctx context.Context, op *volume.Op, enc []byte, res *volume.Result) error {
+	if isPushable(op) {
+		return g.serveLargeWrite(ctx, op, enc, res)
+	}
 	return g.serve(ctx, op, enc, res, nil)
 }
 

@@ -33,6 +33,7 @@ import (
 //	                                 Commit      1 + its port's bytes a second placement.go
 //	                                             if set, it keeps copies       references.go
 //	                                 Reject      it uses the ranking           placement.go
+//	                                             and relays writes             relay.go
 //	                    witness      RejectHint  the nodes that it reaches     split.go
 //	                                 LogTerm     its durable position's Number witnessposition.go
 //	timeout now         leader       RejectHint  the reason for the handover   placement.go

@@ -429,6 +429,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.failAccepted()
 		g.proposed.abandon()
 		g.pacer.reset(g.earlyApply.committed, &g.opt)
+		g.relayer.reset()
 		g.reads.abandon()
 	}
 	old.end()

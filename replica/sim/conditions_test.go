@@ -32,6 +32,7 @@ const (
 	hasSlowPort  ailment = "slow-port"
 	hasCutLink   ailment = "cut-link" // to the next node
 	isRestarting ailment = "restarting"
+	isRelaying   ailment = "relaying" // a copy fills the primary's port while the other condition begins
 )
 
 type nodeCondition struct {
@@ -59,6 +60,9 @@ func allConditionPairs() (pairs []conditionPair) {
 					all = append(all, nodeCondition{a, node})
 				}
 			}
+		}
+		if !witness { // beside which nothing is relayed
+			all = append(all, nodeCondition{isRelaying, 1})
 		}
 		for i, first := range all {
 			for _, second := range all[i:] {
@@ -121,7 +125,35 @@ func (r *conditionRun) guest(ctx context.Context, node uint64, image volume.Attr
 	}
 }
 
-// afflict begins a condition. A restart is over when it returns.
+// startRelays returns once node 1 relays a copy. The ports are slow until stop, which keeps the logs in memory small.
+func (r *conditionRun) startRelays(ctx context.Context) (stop func()) {
+	r.Net.setPortSpeed(gigabit / 40)
+	image, relays := r.create(r.bulk, "copy"), r.countRelays()
+	// A failover takes longer. So does a node that catches up, because a simulated port has only one queue.
+	other := r.both[0]
+	isBounded := other.node != 1 && other != nodeCondition{hasCutLink, 3} && other.ailment != isRestarting && other.ailment != isFull
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	for i := range uint64(6) {
+		running.Go(func() {
+			for data := pattern(1); sleep(ctx, time.Millisecond) == nil; {
+				op, res, began := writeOp(image, i*65536, data), volume.Result{}, time.Now()
+				if n := r.Node(1); n != nil && n.Do(ctx, r.bulk, &op, &res) == nil && res.Err != volume.OK {
+					r.failures[1].Add(1)
+				}
+				if took := time.Since(began); isBounded && took > 750*time.Millisecond {
+					r.t.Errorf("a write of the copy has taken %s, and takes 250 ms without relays", took)
+				}
+			}
+		})
+	}
+	if time.Sleep(2 * time.Second); relays.Load() == 0 {
+		r.t.Error("no write was relayed")
+	}
+	return func() { cancel(); running.Wait(); r.Net.setPortSpeed(gigabit) }
+}
+
+// afflict begins a condition other than isRelaying. A restart is over when it returns.
 func (r *conditionRun) afflict(c nodeCondition) {
 	switch c.ailment {
 	case hasSlowLog:
@@ -188,12 +220,18 @@ func playConditionPair(t *testing.T, seed uint64, p conditionPair) {
 		running.Go(func() { r.guest(ctx, node, image) })
 	}
 	before := r.speeds(2 * time.Second)
+	stopRelays := func() {}
+	if p.has(1, isRelaying) {
+		stopRelays = r.startRelays(ctx)
+	}
 	for _, c := range slices.Compact(slices.Clone(p.both[:])) {
 		delay := time.Duration(rand.New(rand.NewPCG(seed, c.node+uint64(c.ailment[len(c.ailment)-1])<<8)).Int64N(int64(5 * time.Second)))
 		afflicting.Go(func() { time.Sleep(delay); r.afflict(c) })
 	}
 	afflicting.Wait()
-	time.Sleep(25 * time.Second)
+	time.Sleep(5 * time.Second)
+	stopRelays()
+	time.Sleep(20 * time.Second)
 	term := r.term()
 	after := r.speeds(12 * time.Second)
 	v := r.bulkStatus(2)

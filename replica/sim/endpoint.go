@@ -141,6 +141,16 @@ func (e *endpoint) Reached(by uint64) bool {
 	return out != nil && e.net.passes(e.self, by) && e.isIn()
 }
 
+// Congested reports whether this node's port has a queue, and is slow by the transport's measure. SetRate does not
+// count, because relays would pass it at no cost.
+func (e *endpoint) Congested(uint64) bool {
+	n := e.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.rateForCalls && n.rate < 400e6 && time.Since(n.busy[e.self]) < 10*time.Millisecond ||
+		time.Until(n.ports.portBusy[e.self]) > 0
+}
+
 // Send queues copies.
 func (e *endpoint) Send(to uint64, ms []transport.Message) (dropped bool) {
 	if hear := e.net.listener().message; hear != nil && e.ctx.Err() == nil {

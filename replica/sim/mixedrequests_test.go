@@ -98,6 +98,9 @@ func (w *workload) try(op volume.Op) (volume.Result, bool) {
 	}
 	for began, turn := time.Now(), op.ID.XID; w.ctx.Err() == nil && !w.t.Failed(); turn++ {
 		node, res := w.home, volume.Result{}
+		if node == 0 && turn == op.ID.XID {
+			node = w.firstTry
+		}
 		if serving := w.serving(); node == 0 {
 			node = serving[int(turn)%len(serving)]
 		}

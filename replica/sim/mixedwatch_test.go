@@ -79,6 +79,7 @@ const (
 	busyBlockRepaired       situation = "a verification repaired a block with a valid checksum beside writes"
 	referenceSent           situation = "an append had a reference instead of its data"
 	referenceToPushed       situation = "a member got a reference to a write that another had pushed to it"
+	writeRelayed            situation = "a secondary relayed a write of the primary"
 	referenceRepeated       situation = "an entry was sent whole after its reference"
 	commonMoment            situation = "separate entries took snapshots of one moment beside dependent writes"
 	syncShared              situation = "the runs of a copy shared a sync"
@@ -93,7 +94,7 @@ func situations() []situation {
 		fiveReplicas, requestAbandoned, lostBlockRead, lostBlockWritten, resyncPastBadSector, mergePastBadSector, lostUnderSnapshot, progressWithoutNode,
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
-		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated,
+		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated, writeRelayed,
 		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired, recordPrefetched, syncShared,
 	}
 }
@@ -282,6 +283,10 @@ func (w *watch) watchReferences() {
 			case slices.Contains(referred[key], to):
 				w.reached(referenceRepeated)
 			}
+		}
+	}, answer: func(_, _ uint64, request, _ []byte) {
+		if request[0] == callRelay {
+			w.reached(writeRelayed)
 		}
 	}})
 }

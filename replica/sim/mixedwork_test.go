@@ -33,7 +33,8 @@ type workload struct {
 	handles map[string]volume.FileRef
 	snaps   []modelSnapshot
 
-	slowRollbacks int // the weight of rollbackUnderWrite, which takes long
+	slowRollbacks int    // the weight of rollbackUnderWrite, which takes long
+	firstTry      uint64 // the node through which an operation is tried first, unless there is a home; 0: any
 
 	cloneDir  volume.Attr // the root, or images if the volume has a trash
 	mayBeGone bool        // the operation in flight is on a snapshot that may have given way
@@ -60,7 +61,7 @@ func (w *workload) operations() []action {
 	}
 	return []action{
 		{"small-writes", 12, w.smallWrites}, {"large-write", 3, w.largeWrite}, {"deep-writes", 2, w.deepWrites},
-		{"unaligned-writes", 2, w.unalignedWrites}, {"writes-everywhere", 3, w.writesEverywhere},
+		{"unaligned-writes", 2, w.unalignedWrites}, {"writes-everywhere", 3, w.writesEverywhere}, {"fill-port", 3, w.fillPort},
 		{"copy-image", 4, w.copyImage}, {"scattered-copy", 2, w.scatteredCopy}, {"discard", 2, w.discard}, {"reuse", 2, w.reuse},
 		{"resize", 1, w.resize}, {"read", 3, w.readSome},
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
@@ -265,6 +266,27 @@ func (w *workload) writesEverywhere() {
 		im = im.written(off, ops[len(ops)-1].Data)
 	}
 	w.changeAtDepth(8, w.step.duration("pause", 5*time.Millisecond, 15*time.Millisecond), path, im, ops)
+}
+
+// fillPort writes through the primary's node while the ports are slow, so that it relays. A fenced image is
+// written through its guest's node.
+func (w *workload) fillPort() {
+	const n = 64 << 10
+	path, im := w.someImage()
+	all := w.data(w.step.number("writes", 32, 64) * n)
+	var ops []volume.Op
+	for off := 0; off < len(all); off += n {
+		ops = append(ops, volume.Op{Kind: volume.Write, Offset: uint64(off), Data: all[off : off+n]})
+	}
+	w.c.Net.setPortSpeed(2 * mib)
+	defer w.c.Net.SetRate(0)
+	for _, node := range w.serving() {
+		if leads(w.c.Node(node)) {
+			w.firstTry = node
+		}
+	}
+	defer func() { w.firstTry = 0 }()
+	w.changeAtDepth(6, 0, path, im.written(0, all), ops)
 }
 
 func (w *workload) discard() {

@@ -105,7 +105,7 @@ func (n *Network) Resume(node uint64) {
 func (n *Network) SetRate(bytesPerSecond int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.rate = bytesPerSecond
+	n.rate, n.rateForCalls = bytesPerSecond, false
 }
 
 // setPortSpeed is SetRate for a whole port, which also carries the node's calls.

@@ -92,7 +92,7 @@ func TestHardware_Ports(t *testing.T) {
 		writers                 []uint64
 		leastShare, mostBusiest float64
 	}{
-		{"on-primary", false, []uint64{1}, 0.47, 2.05},
+		{"on-primary", false, []uint64{1}, 0.95, 1.05},
 		{"on-secondary", false, []uint64{2}, 0.95, 1.05},
 		{"on-all", false, []uint64{1, 2, 3}, 1.3, 0.75},
 		{"on-both-beside-a-witness", true, []uint64{1, 2}, 1.8, 0.55},

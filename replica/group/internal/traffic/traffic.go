@@ -1,5 +1,5 @@
-// Package traffic decides how a volume's followers forward their writes, and how fast large writes may be. It
-// judges by the large entries of the last half second.
+// Package traffic decides how a volume's followers forward their writes, whether they relay the leader's, and how fast
+// large writes may be. It judges by the large entries of the last half second.
 //
 // References let the origin of a write acknowledge it first, so commits do not wait for the follower that needs the
 // data. Large writes are therefore paced if that follower's backlog grows. If it is too slow to set the pace,
@@ -41,6 +41,9 @@ type Follower struct {
 	Alive              bool
 	Impaired           bool  // it has a known fault, resyncs or has no vote, so guests must not wait for it
 	KeepsCopies        bool  // it understands references
+	Relays             bool  // it can push the leader's writes to another follower
+	Congested          bool  // data for it waits for the link
+	OnFallback         bool  // a fallback link carries its traffic
 	PortBytesPerSecond int64 // 0: unknown
 }
 
@@ -50,10 +53,13 @@ type Director struct {
 	portBytesPerSecond int64
 
 	large     []largeEntry // the latest ones, after a first that only marks the start
-	own       rate         // of the entries that no follower has a copy of
+	own       rate         // of the entries that have no origin
 	committed rate
 	commit    uint64 // the commit index at the previous tick
 	followers map[uint64]*record
+
+	entries int // large ones since the previous Route
+	trial   relayTrial
 }
 
 type largeEntry struct {
@@ -124,14 +130,14 @@ func (d *Director) record(id uint64) *record {
 	return d.followers[id]
 }
 
-// NoteEntry records an appended entry. origin is the follower that has a copy, or 0.
+// NoteEntry records an appended entry. origin is the follower that has forwarded it and kept a copy, or 0.
 func (d *Director) NoteEntry(index uint64, bytes int, origin uint64) {
 	if bytes < admit.LargeBytes {
 		return
 	}
 	d.large = append(d.large, largeEntry{index, d.large[len(d.large)-1].totalBytes + uint64(bytes)})
 	d.large = d.large[max(len(d.large)-maxLargeEntries, 0):]
-	if origin != 0 {
+	if d.entries++; origin != 0 {
 		d.record(origin).forwarded.bytes += uint64(bytes)
 	} else {
 		d.own.bytes += uint64(bytes)

@@ -21,8 +21,9 @@ import (
 	"trinas/nfsgw/nbd"
 )
 
-// fullBytes is the amount of data at which a cache takes no further write.
-const fullBytes = 8 << 20
+// fullBytes is the amount of data at which a cache takes no further write. QEMU has as much in flight without a cache,
+// so less would slow a copy down.
+const fullBytes = 16 << 20
 
 // ErrFenced is how a disk refuses a write if another node may have changed the image.
 var ErrFenced = fmt.Errorf("the image is no longer active on this node: %w", syscall.EIO)

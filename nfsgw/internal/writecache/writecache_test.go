@@ -79,7 +79,7 @@ func TestCache_Bounds(t *testing.T) {
 	for _, c := range []struct {
 		budget      int64
 		bytes, want int
-	}{{64 << 20, 4096, 255}, {64 << 20, 1 << 20, 8}, {5 << 20, 1 << 20, 2}, {1 << 20, 1 << 20, 0}, {64 << 20, 512, 0}} {
+	}{{64 << 20, 4096, 255}, {64 << 20, 1 << 20, 16}, {5 << 20, 1 << 20, 2}, {1 << 20, 1 << 20, 0}, {64 << 20, 512, 0}} {
 		synctest.Test(t, func(t *testing.T) {
 			budget := &Budget{LimitBytes: c.budget}
 			conn := create(t, budget)

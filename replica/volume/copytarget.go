@@ -9,7 +9,8 @@ const (
 	// A volume receives a copy while copyWrites of its latest recentWrites large writes belong to it.
 	copyWrites, recentWrites = 12, 16
 	// A copy in writes of less than longRunBytes is batched only if it has recently had deepBytes in flight.
-	deepBytes = 4 << 20
+	// A follower sees up to twice a guest's queue, because it applies later. A queue of 2 MiB must stay below this.
+	deepBytes = 5 << 20
 )
 
 // copyTarget finds the file of a copy.

@@ -87,7 +87,7 @@ APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-users bench-scale bench-model pgo soak e2e deb reproduce apt-repo boot boot-power boot-site boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-users bench-scale bench-model soak e2e deb reproduce apt-repo boot boot-power boot-site boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -332,13 +332,6 @@ bench-model: ## the write path on models of ports and SSDs, and background work 
 	mkdir -p build
 	MODEL_SCALE=16 GOMEMLIMIT=5GiB $(GO_TEST) -v ./replica/sim -run TestHardware_ >build/model.log; \
 	status=$$?; grep -oE 'model: .*|.*(FAIL|expected).*' build/model.log; exit $$status
-
-# The agents run from a temporary directory, because a profile names its program.
-pgo: build/bench ## record packaging/trinas.pgo, the profile by which the package is optimised (as root)
-	packaging/deps.sh $(BENCH_PACKAGES)
-	dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && $(GO) build -o $$dir/trinas ./agent && \
-	build/bench -binary $$dir/trinas -profiles $$dir -image 256 -seconds 5 && \
-	$(GO) tool pprof -proto -output packaging/trinas.pgo $$dir/*.pprof
 
 drill-local: build/trinas build/drill ## trinas drill on three agents: what losing a node costs (DRILL_FLAGS="-kill 3")
 	packaging/deps.sh $(DRILL_PACKAGES)

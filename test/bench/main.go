@@ -50,7 +50,6 @@ type settings struct {
 	dir        string
 	jsonFile   string
 	guardFile  string
-	profileDir string
 	imageBytes int64
 	seconds    float64 // of each run
 	rounds     int     // of which the median counts
@@ -75,7 +74,6 @@ func run() int {
 	flag.StringVar(&s.dir, "dir", "", "where data go: a folder on the disk to measure (default /var/tmp)")
 	flag.StringVar(&s.jsonFile, "json", "", "write the figures to this file, too")
 	flag.StringVar(&s.guardFile, "guard", "", "compare the ratios with those of the run in this file, which is made by the first run; fail when one is worse twice")
-	flag.StringVar(&s.profileDir, "profiles", "", "write CPU profiles of the agents under several loads to this folder, and measure nothing")
 	flag.Float64Var(&s.seconds, "seconds", 4, "length of each run")
 	flag.IntVar(&s.rounds, "rounds", 3, "runs of each pattern and server, of which the median counts (the users part makes one)")
 	flag.StringVar(&s.client, "client", clientAll, "run only one part: qemu or kernel, by its client, or long, ceph, ordinary, users or scale (all leaves out the last three)")
@@ -114,12 +112,6 @@ func run() int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if s.profileDir != "" {
-		if err := recordProfiles(ctx, s); err != nil {
-			return fail(err)
-		}
-		return 0
-	}
 	if s.client == clientUsers {
 		if err := measureUsers(ctx, s, os.Stdout); err != nil {
 			return fail(err)

@@ -38,7 +38,7 @@ func (b *ordinaryBench) rows() []ordinaryRow {
 		return func(ctx context.Context, s *site) (trial, error) { return b.writeThroughPorts(ctx, s, goal, nodes) }
 	}
 	return []ordinaryRow{
-		{"share of a port: a guest on the primary", false, ports(0.45, 0)},
+		{"share of a port: a guest on the primary", false, ports(0.9, 0)},
 		{"share of a port: a guest on a secondary", false, ports(0.9, 1)},
 		{"share of a port: guests on all nodes", false, ports(1.2, 0, 1, 2)},
 		{"share of a port: guests on both nodes beside a witness", true, ports(1.7, 0, 1)},

@@ -21,8 +21,7 @@ import (
 	"trinas/nfsgw/nbd"
 )
 
-// fullBytes is the amount of data at which a cache takes no further write. QEMU has as much in flight without a cache,
-// so less would slow a copy down.
+// fullBytes is the amount of data at which a cache takes no further write. QEMU has as much in flight without a cache.
 const fullBytes = 16 << 20
 
 // ErrFenced is how a disk refuses a write if another node may have changed the image.

@@ -151,6 +151,7 @@ func TestCommands_FailoverWaitIsLimited(t *testing.T) {
 func TestCommands_SizeWithoutPrimary(t *testing.T) {
 	t.Parallel()
 	withPools(t, 1, 3, func(t *testing.T, c *poolCase) {
+		time.Sleep(time.Second) // a heartbeat tells the secondaries that the last write is committed
 		c.failPrimaryPool()
 		if v := c.bulkStatus(1); v.SizeUnknown || v.UsedBytes != poolImageBytes {
 			t.Errorf("during the election, the size is %d, and unknown: %t", v.UsedBytes, v.SizeUnknown)

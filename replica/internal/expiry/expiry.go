@@ -55,7 +55,7 @@ const (
 type release struct {
 	running atomic.Bool
 	last    atomic.Int64 // when something was last deleted for lack of space; 0: never
-	seen    atomic.Int64 // when a waiting write last saw something to delete; 0: never
+	seen    atomic.Int64 // when a waiting write or a follower last saw something to delete; 0: never
 	futile  atomic.Int64 // when the last plan ended, if it could not help a waiting write; otherwise 0
 
 	// Only the holder of running uses these.
@@ -138,7 +138,11 @@ func (x *Expirer) Step(ctx context.Context) {
 			poolBytes[g.Pool] = x.poolBytes(g.Pool)
 		}
 		r, short, now := x.releases.of(g), x.observe(g, poolBytes[g.Pool]), x.Clock()
-		if !g.Leads() || !r.running.CompareAndSwap(false, true) {
+		if !g.Leads() {
+			x.noteEvictable(g) // it may take over between the last deletion and the return of that space
+			continue
+		}
+		if !r.running.CompareAndSwap(false, true) {
 			continue
 		}
 		expire := g.Volume.Layered() && now-r.expiredAt >= expireEvery
@@ -217,12 +221,17 @@ func (x *Expirer) MayRelease(own *local.Replica) bool {
 	}
 	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
 	return slices.ContainsFunc(x.sharers(own, atQuota), func(g *local.Replica) bool {
+		x.noteEvictable(g)
 		its := x.releases.of(g)
-		if slices.ContainsFunc(classes(), func(c class) bool { return x.mayEvict(g, c) }) {
-			its.seen.Store(int64(now))
-		}
 		return its.isRecent(now) || within(time.Duration(its.seen.Load()), now, releaseSettle)
 	})
+}
+
+// noteEvictable records the time if a volume has snapshots that may be deleted for space.
+func (x *Expirer) noteEvictable(g *local.Replica) {
+	if slices.ContainsFunc(classes(), func(c class) bool { return x.mayEvict(g, c) }) {
+		x.releases.of(g).seen.Store(int64(max(x.Clock(), 1)))
+	}
 }
 
 // expireTrash deletes the trash that is older than the volume keeps it.

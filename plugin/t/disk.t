@@ -121,6 +121,30 @@ sub configure {
     like(join('', warnings_of(sub { is(options($scfg, $name)->{export}, 'x', 'nor with an older agent') })), qr/no write cache/, '... which warns');
 }
 
+subtest "the manual's steps for the write cache, with Proxmox's own code" => sub {
+    plan(skip_all => 'needs qemu-server in PVE_PERL') if !$REAL || !grep { -f "$_/PVE/QemuServer.pm" } @INC;
+    require PVE::API2::Storage::Config;
+    require PVE::QemuServer;
+    my $agent = agent();
+    my $text = PVE::Storage::Plugin->write_config('storage.cfg', { ids => { vms => scfg('trinas-disks' => 'nbd') } });
+    no warnings qw(once redefine); ## no critic (ProhibitNoWarnings)
+    local *PVE::Storage::config = sub { return PVE::Storage::Plugin->parse_config('storage.cfg', $text) };
+    local *PVE::Storage::write_config = sub { $text = PVE::Storage::Plugin->write_config('storage.cfg', shift) };
+    local *PVE::Storage::lock_storage_config = sub { return shift->() };
+    my $export_after_pvesm_set = sub {
+        my (@arguments) = @_;
+        PVE::API2::Storage::Config->cli_handler('pvesm set', 'update', ['vms', @arguments], ['storage']);
+        return options(PVE::Storage::config()->{ids}->{vms}, $name)->{export};
+    };
+    my $drive = PVE::QemuServer::Drive::print_drive({ interface => 'scsi', file => "vms:$name", cache => 'writeback', iothread => 1 });
+    for my $config ({ pending => { scsi0 => $drive } }, { scsi0 => $drive, snapshots => { before => { scsi0 => "vms:$name" } } }) {
+        configure(PVE::QemuServer::write_vm_config('/qemu-server/100.conf', $config));
+        is($export_after_pvesm_set->('--trinas-write-cache', 1), "writeback:vms/images/$name", 'on');
+        is($export_after_pvesm_set->('--delete', 'trinas-write-cache'), "vms/images/$name", 'deleted');
+        is($export_after_pvesm_set->('--trinas-write-cache', 'no'), "vms/images/$name", 'off');
+    }
+};
+
 # Not possible: the guest starts all the same.
 {
     my $scfg = scfg('trinas-disks' => 'nbd');
@@ -156,7 +180,7 @@ sub configure {
 # A resize while the guest runs, which Proxmox follows by block_resize.
 my $qemu;
 {
-    no warnings 'once'; ## no critic (ProhibitNoWarnings)
+    no warnings qw(once redefine); ## no critic (ProhibitNoWarnings)
     *PVE::QemuServer::Monitor::mon_cmd = sub {
         my ($vmid, @rest) = @_;
         die "VM $vmid not running\n" if $vmid != 100;

@@ -43,6 +43,7 @@ func TestWriteCache(t *testing.T) {
 		{"killed agent", g.leaveCachedWrites}, {"orderly restart", g.restartAgent}, {"failover", g.failOver},
 		{"live migration", g.migrate}, {"disk move", g.moveDisk}, {"resize", g.resize}, {"snapshot", g.snapshot},
 		{"full volume", g.fillVolume}, {"fencing", g.fence}, {"removed cache file", g.removeCacheFile},
+		{"downgrade", g.prepareDowngrade},
 	} {
 		t.Log(step.name)
 		step.do()
@@ -244,6 +245,14 @@ func (g *cachedGuest) removeCacheFile() {
 	}
 	g.startAll(g.node)
 	g.expectLost(stored)
+}
+
+// prepareDowngrade follows the advice of the refusal: the node is ready once the guest has left it.
+func (g *cachedGuest) prepareDowngrade() {
+	n := g.node
+	g.says(n, 2, "--delete trinas-write-cache", prepareDowngrade(n, "0.6.0")...)
+	g.migrate()
+	g.says(n, 0, "This node is ready for release 0.6.0", prepareDowngrade(n, "0.6.0")...)
 }
 
 // expectLost expects only errors, also after a restart of the agent. It then starts the guest again, which must find

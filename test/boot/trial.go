@@ -173,8 +173,9 @@ func (t *trial) upgrade(ctx context.Context) error {
 		return err
 	}
 	staying := len(t.writers)
+	cached := t.nodes[0]
 	for _, m := range t.nodes {
-		guest, err := startGuest(ctx, m, t.machines.Dir)
+		guest, err := startGuest(ctx, m, t.machines.Dir, m == cached)
 		if err != nil {
 			return err
 		}
@@ -220,10 +221,30 @@ func (t *trial) upgrade(ctx context.Context) error {
 			return err
 		}
 	}
+	if _, err := cached.Run(ctx, "sh", "-c", killWithWriteCache); err != nil {
+		return err
+	}
+	if err := errors.Join(t.settled(ctx), t.allGoOn(ctx)); err != nil {
+		return err
+	}
 	guests := t.writers[staying:]
 	t.writers = t.writers[:staying]
 	return t.endWriters(ctx, "QEMU's disks", guests)
 }
+
+// killWithWriteCache kills the agent while a cache's file has data beyond its table, which takes 8 sectors.
+const killWithWriteCache = `set -ex
+pid=$(systemctl show -P MainPID trinas)
+for _ in $(seq 1000); do
+	kill -STOP "$pid"
+	sleep 0.05
+	sectors=$(stat -c %b /run/trinas/*.cache-*)
+	if [ "$sectors" -gt 8 ]; then kill -KILL "$pid"; exit; fi
+	kill -CONT "$pid"
+	sleep 0.05
+done
+exit 1
+`
 
 // stop stops a primary's agent: the others' requests go on through another primary.
 func (t *trial) stop(ctx context.Context) error {

@@ -279,6 +279,12 @@ func (m *Machine) Command(ctx context.Context, name string, args ...string) *exe
 	return cmd
 }
 
+// HostCommand is a program of the host, with the host's files, that runs among the machine's processes.
+func (m *Machine) HostCommand(ctx context.Context, name string, args ...string) *exec.Cmd {
+	enter := []string{"--target", strconv.Itoa(m.leader), "--pid", "setpriv", "--pdeathsig", "KILL", name}
+	return exec.CommandContext(ctx, "nsenter", append(enter, args...)...)
+}
+
 // Run runs a program inside the machine and returns what it printed; an error holds what it said.
 func (m *Machine) Run(ctx context.Context, name string, args ...string) ([]byte, error) {
 	return output(m.Command(ctx, name, args...), fmt.Sprintf("%s: %s %s", m.Name, name, strings.Join(args, " ")))

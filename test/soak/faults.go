@@ -74,7 +74,7 @@ func (s *soak) beforeFault(ctx context.Context, f fault) error {
 	if err := s.useTrash(ctx); err != nil {
 		return err
 	}
-	if g, victim := s.guests[f.guest], s.lab.Nodes[f.victim]; f.kind == killNode && g.node != victim {
+	if g, victim := s.guests[f.guest], s.lab.Nodes[f.victim]; (f.kind == killNode || f.kind == killCaching) && g.node != victim {
 		if err := s.migrate(ctx, g, victim); err != nil {
 			return err
 		}
@@ -123,6 +123,8 @@ func (s *soak) inject(ctx context.Context, f fault) error {
 	switch f.kind {
 	case killAgent:
 		return errors.Join(s.crash(ctx, victim), s.sleep(ctx, f.outage), s.restart(ctx, victim))
+	case killCaching:
+		return s.killWithCachedWrites(ctx, victim, f.outage)
 	case killNode:
 		return s.killNode(ctx, f)
 	case cutCable:
@@ -152,6 +154,25 @@ func (s *soak) crash(ctx context.Context, n *lab.Node) error {
 func (s *soak) restart(ctx context.Context, n *lab.Node) error {
 	delete(s.down, n)
 	return n.Start(ctx)
+}
+
+// killWithCachedWrites cuts the node's cable first, because a write is otherwise cached only for milliseconds. That can
+// take several attempts: a guest that waits for a read may write nothing.
+func (s *soak) killWithCachedWrites(ctx context.Context, n *lab.Node, outage time.Duration) error {
+	for range 10 {
+		if err := errors.Join(s.lab.Cut(ctx, n), s.sleep(ctx, 3*time.Second)); err != nil {
+			return err
+		}
+		cached, err := n.Metric(ctx, "trinas_nbd_write_cache_bytes")
+		if cached > 0 {
+			s.say("    its cached writes take %.0f KiB", cached/1024)
+			return errors.Join(s.crash(ctx, n), s.sleep(ctx, outage), s.lab.Heal(ctx, n), s.restart(ctx, n))
+		}
+		if err := errors.Join(err, s.lab.Heal(ctx, n), s.awaitProgress(ctx)); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%s never had cached writes: look for write-cache-missing in its log", n.Name)
 }
 
 // replaceDisk gives a node an empty data disk. The node runs diskless for a while, and is then rebuilt.

@@ -11,6 +11,7 @@ type faultKind string
 
 const (
 	killAgent     faultKind = "kill an agent"
+	killCaching   faultKind = "kill an agent with cached writes"
 	killNode      faultKind = "cut the power of a node with a guest"
 	cutCable      faultKind = "cut a cable"
 	cutOneWay     faultKind = "cut a link one way"
@@ -26,7 +27,9 @@ const (
 )
 
 // roundKinds are the faults of each round.
-var roundKinds = []faultKind{killAgent, killNode, cutCable, cutOneWay, damageSectors, replaceDisk, migrateGuest, badSector, movePools}
+var roundKinds = []faultKind{
+	killAgent, killCaching, killNode, cutCable, cutOneWay, damageSectors, replaceDisk, migrateGuest, badSector, movePools,
+}
 
 var allKinds = append([]faultKind{shutDownAll, crashAll}, roundKinds...)
 
@@ -84,6 +87,8 @@ func (p plan) choose(kind faultKind) fault {
 	switch kind {
 	case killAgent:
 		f.victim = between(spared+1, farNode)
+	case killCaching:
+		f.victim, f.guest = between(spared+1, p.dataNodes-1), 0 // the database
 	case killNode, replaceDisk:
 		f.victim = between(spared+1, p.dataNodes-1)
 	case cutCable:

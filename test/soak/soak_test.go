@@ -42,7 +42,7 @@ func TestPlan(t *testing.T) {
 			}
 		}
 		for _, f := range faults {
-			restarts := f.kind == killAgent || f.kind == killNode || f.kind == replaceDisk
+			restarts := f.kind == killAgent || f.kind == killCaching || f.kind == killNode || f.kind == replaceDisk
 			needsData := f.kind != killAgent && f.kind != cutCable && f.kind != cutOneWay
 			if restarts && f.victim == spared || needsData && max(f.victim, f.other) >= dataNodes || f.victim == farNode && f.kind == cutOneWay ||
 				f.other == f.victim || f.other >= officeNodes || max(f.primaries[0], f.primaries[1]) >= dataNodes {

@@ -73,7 +73,7 @@ func (t *trial) fromRoot(ctx context.Context) error {
 		{n3, "a refused downgrade", refusedDowngrade(t.repo.older, `1i state_dir = "/var/lib/trinas-state"`, "state_dir"), ""},
 		{n3, "back to 0.3.0", goBack + hasNoNewerUnit + "\n" + isRootsAgain, ""},
 		{n3, "from 0.3.0 again", newer, ""},
-		{n3, "removed, then 0.3.0", "apt-get remove -y -q trinas && " + older + "\n" + isRootsAgain, ""},
+		{n3, "removed, then 0.3.0", "trinas node prepare-downgrade 0.3.0 && apt-get remove -y -q trinas && " + older + "\n" + isRootsAgain, ""},
 		{n3, "from 0.3.0 once more", newer, ""},
 	} {
 		if err := t.timeStep(ctx, step.on, step.what, step.script, step.arg); err != nil {

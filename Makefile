@@ -32,8 +32,8 @@ VERSION := $(shell packaging/version.sh)
 # Where make install puts trinas. packaging/install.sh and release.sh explain their variables.
 PREFIX ?= /usr/local
 
-# The commits of releases 0.2.0 to 0.6.0, whose exported Go names must keep working.
-RELEASES = daec1dc 7c4ed1d 53e7152a 61f7647d 6617545f
+# The commits of releases 0.2.0 to 0.7.0, whose exported Go names must keep working.
+RELEASES = daec1dc 7c4ed1d 53e7152a 61f7647d 6617545f 72afb301
 
 # The Debian release whose backports have the newest OpenZFS.
 NEWEST_DEBIAN ?= trixie
@@ -376,8 +376,8 @@ boot-power: build/boot
 boot-site: build/boot
 	build/boot -older build/deb/trinas_$(VERSION)_$(ARCH).deb -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts site
 
-# The commit of release 0.6.0 is still UNRELEASED in its changelog. Without git, its package has this name.
-PREVIOUS_RELEASE_DEB = build/6617545f/build/deb/trinas_0.6.0~dev_$(ARCH).deb
+# The commit of release 0.7.0 is still UNRELEASED in its changelog. Without git, its package has this name.
+PREVIOUS_RELEASE_DEB = build/72afb301/build/deb/trinas_0.7.0~dev_$(ARCH).deb
 
 boot-previous: build/boot $(PREVIOUS_RELEASE_DEB)
 	build/boot -older $(PREVIOUS_RELEASE_DEB) -newer build/deb/trinas_$(VERSION)_$(ARCH).deb -parts 'set-up,previous release'

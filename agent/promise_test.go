@@ -31,7 +31,7 @@ import (
 	"trinas/test/need"
 )
 
-// promised lists what the releases up to 0.6.0 offer, one item in each line. For a new release, run this on
+// promised lists what the releases up to 0.7.0 offer, one item in each line. For a new release, run this on
 // its commit, and merge the lines:
 //
 //	PROMISE=FILE go test ./agent -run TestPromise

@@ -32,6 +32,7 @@ const newestCRCCheckpoint = 4
 
 // olderReleases is ordered from the newest to the oldest.
 var olderReleases = []olderRelease{
+	{name: "0.7.0", ops: volume.BadBlocksOp, checkpoint: 8, cluster: 5, identity: 4},
 	{name: "0.6.0", ops: volume.BadBlocksOp, checkpoint: 8, cluster: 5, identity: 4},
 	{name: "0.5.0", ops: volume.BadBlocksOp, checkpoint: 4, cluster: 5, identity: 4},
 	{name: "0.4.0", ops: volume.LocalMergeOp, checkpoint: 4, cluster: 5, identity: 3},

@@ -25,6 +25,7 @@ type olderRelease struct {
 
 // olderReleases is ordered from the newest to the oldest.
 var olderReleases = []olderRelease{
+	{"0.7.0", nil, nil},
 	{"0.6.0", nil, nil},
 	{"0.5.0", []string{"node.startup_wait", "node.shutdown_wait", "peer.compress"}, nil},
 	{"0.4.0", []string{"pve.test_vmid"}, checkSpelling},

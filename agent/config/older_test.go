@@ -43,7 +43,7 @@ func TestCheckForRelease(t *testing.T) {
 // Goal: a new key cannot be forgotten in olderReleases. Method: the file that each release has shipped
 // has all of its keys, since 0.5.0 as comments.
 func TestOlderReleases_KnowTheOtherKeys(t *testing.T) {
-	commits := map[string]string{"0.6.0": "6617545f", "0.5.0": "61f7647d", "0.4.0": "53e7152a", "0.3.0": "7c4ed1d", "0.2.0": "daec1dc", "0.1.0": "3a326a4"}
+	commits := map[string]string{"0.7.0": "72afb301", "0.6.0": "6617545f", "0.5.0": "61f7647d", "0.4.0": "53e7152a", "0.3.0": "7c4ed1d", "0.2.0": "daec1dc", "0.1.0": "3a326a4"}
 	keys := knownKeys(reflect.TypeFor[Config](), "")
 	for _, r := range olderReleases {
 		shipped, err := exec.Command("git", "show", commits[r.name]+":agent/config/trinas.toml").Output()

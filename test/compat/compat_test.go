@@ -25,6 +25,7 @@ func releases() []release {
 		{"0.4.0", "53e7152a", "release040", nil},
 		{"0.5.0", "61f7647d", "release050", nil},
 		{"0.6.0", "6617545f", "release060", nil},
+		{"0.7.0", "72afb301", "release070", nil},
 	}
 }
 

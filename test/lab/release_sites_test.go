@@ -57,6 +57,10 @@ func TestStoredSites(t *testing.T) {
 		t.Parallel()
 		upgradeSites(t, release060)
 	})
+	t.Run("0.7.0", func(t *testing.T) {
+		t.Parallel()
+		upgradeSites(t, release070)
+	})
 }
 
 func upgradeSites(t *testing.T, release string) *play {

@@ -34,6 +34,7 @@ const (
 	release040   = "53e7152a"
 	release050   = "61f7647d"
 	release060   = "6617545f"
+	release070   = "72afb301"
 )
 
 // Goal: what a release has stored opens whole: its files read by trinas rescue from each node's disk, and served by a cluster that starts from it, writes

@@ -15,7 +15,7 @@ import (
 // together in every mixture and with either as primary, and nothing that was written is lost. Method: real agents.
 func TestUpgrade_Rolling(t *testing.T) {
 	t.Parallel()
-	for version, commit := range map[string]string{"0.1.0": firstRelease, "0.2.0": release020, "0.3.0": release030, "0.4.0": release040, "0.5.0": release050, "0.6.0": release060} {
+	for version, commit := range map[string]string{"0.1.0": firstRelease, "0.2.0": release020, "0.3.0": release030, "0.4.0": release040, "0.5.0": release050, "0.6.0": release060, "0.7.0": release070} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			upgradeUnderLoad(t, programAt(t, commit))

@@ -17,7 +17,7 @@ import (
 // names its event, the event is in the table with the level of the call, and every event of the
 // table is used. Method: read the sources.
 func TestEvents_Sources(t *testing.T) {
-	used := map[string]bool{"verify-forgotten": true} // by released agents, whose events ours still show
+	used := map[string]bool{"verify-forgotten": true, "fence-lifted": true} // by released agents, whose events ours still show
 	calls := 0
 	for _, folder := range []string{"agent", "nfsgw", "replica"} {
 		walkGo(t, filepath.Join("../..", folder), func(at string, call *ast.CallExpr) {

@@ -388,7 +388,8 @@ func volumeEvents() []Event {
 			Name: "fence-lifted", ID: "e91d55c74f20427794fbb2c598d79699", Level: slog.LevelInfo,
 			Text: "A fenced node may write an image again",
 			Meaning: "A start on another node had fenced it, and has ended without changing the image. " +
-				"The guest on the fenced node continues.",
+				"Only release 0.7.0 lifts a fence.",
+			Next: "Make sure that the guest runs on only one node, and upgrade all nodes.",
 		},
 		{
 			Name: "image-set-back", ID: "7be3752e9fad4603a44db8ce3fc7ae2c", Level: slog.LevelWarn,

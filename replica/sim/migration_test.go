@@ -103,49 +103,19 @@ func TestMigration_FencesNoNode(t *testing.T) {
 	})
 }
 
-// Goal: the fence of a failed start is lifted, and every other fence stays. Method: node 1 activates the disks
-// while node 2 is cut off. Each case continues from there, until node 2 returns and writes its first disk.
+// Goal: a fence stays, even if the start that has caused it fails without a change.
 func TestFence_AfterFailedStart(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		name  string
-		steps func(g *guestOnNode2)
-		want  volume.Errno
-	}{
-		{"the start fails", func(g *guestOnNode2) { g.deactivateOn(1) }, volume.OK},
-		{"it fails on two nodes", func(g *guestOnNode2) { g.deactivateOn(1); g.activateOn(3); g.deactivateOn(3) }, volume.OK},
-		{"the primary changes", func(g *guestOnNode2) { g.deactivateOn(1); g.Transfer(g.vol, 3) }, volume.OK},
-		{"the guest has not written yet", func(*guestOnNode2) {}, volume.EFENCED},
-		{"it has written", func(g *guestOnNode2) { g.wantWrite(1, 0, volume.OK); g.deactivateOn(1) }, volume.EFENCED},
-		{"it has written its other disk", func(g *guestOnNode2) { g.wantWrite(1, 1, volume.OK); g.deactivateOn(1) }, volume.EFENCED},
-		{"it has run for long", func(g *guestOnNode2) { time.Sleep(11 * time.Minute); g.deactivateOn(1) }, volume.EFENCED},
-		{"a program writes afterwards", func(g *guestOnNode2) { g.deactivateOn(1); g.wantWrite(3, 0, volume.OK) }, volume.EFENCED},
-		{"a command takes the disk over", func(g *guestOnNode2) {
-			_, err := g.Node(1).TakeOver(g.t.Context(), "v", guestDisks[0], []string{"node2"})
-			g.must(err)
-			g.deactivateOn(1)
-		}, volume.EFENCED},
-		{"HA repeats the start after the lift", func(g *guestOnNode2) {
-			g.deactivateOn(1)
-			g.Net.Rejoin(2)
-			g.wantWrite(2, 0, volume.OK)
-			time.Sleep(10 * time.Second)
-			g.activateOn(3)
-		}, volume.EFENCED},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				g := newGuestOnNode2(t, false)
-				g.Net.Isolate(2)
-				time.Sleep(20 * time.Second)
-				g.activateOn(1)
-				c.steps(g)
-				g.Net.Rejoin(2)
-				g.wantWrite(2, 0, c.want)
-				g.wantWrite(2, 1, c.want)
-				g.waitUpToDate(g.vol)
-				g.equalDigests(g.vol)
-			})
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := newGuestOnNode2(t, false)
+		g.Net.Isolate(2)
+		time.Sleep(20 * time.Second)
+		g.activateOn(1)
+		g.deactivateOn(1)
+		g.Net.Rejoin(2)
+		g.wantWrite(2, 0, volume.EFENCED)
+		g.Restart(1)
+		g.activateOn(3)
+		g.wantWrite(2, 1, volume.EFENCED)
+	})
 }

@@ -117,13 +117,12 @@ func (m *mixed) fenceDiskless(id, other uint64, name string) {
 	if errno := <-late; errno != volume.EFENCED && errno != volume.ENOSPC {
 		m.t.Errorf("the late write of the diskless node %d: errno %d, want it refused", id, errno)
 	}
-	// The start fails. The fence is then lifted, unless the primary has no record of it. Either way, the image has what
-	// the answer says.
+	// The start fails, and the fence stays.
 	m.c.must(m.c.Node(other).Deactivate(ctx, "v", name))
 	wrote, err := m.c.Do(id, m.vol, writeOp(res.Obj.After, 0, []byte("next")), time.Minute)
 	m.c.must(err)
 	read, err := m.c.Do(other, m.vol, readOp(res.Obj.After, 0, 4), time.Minute)
-	if m.c.must(err); (string(read.Data) == "next") != (wrote.Err == volume.OK) {
+	if m.c.must(err); len(read.Data) > 0 || wrote.Err == volume.OK {
 		m.t.Errorf("after a failed start, a write of node %d has errno %d, and the image has %q", id, wrote.Err, read.Data)
 	}
 	m.watch.reached(disklessFenced)

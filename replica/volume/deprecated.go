@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"math"
+	"time"
 )
 
 // This file keeps the exported names of earlier releases.
@@ -111,3 +112,18 @@ var ErrNoRoom = ErrNoSpace
 func (v *Volume) RepairBlock(id FileID, off uint64, extent []byte) (left int, err error) {
 	return v.RepairFrom(ExtentAt{id, off}, extent, math.MaxUint64)
 }
+
+// MayLift is a flag in the Nodes of an Activate that release 0.7.0 has logged.
+//
+// Deprecated: It is ignored, because a fence is never lifted.
+const MayLift uint16 = KeepWriters - 1
+
+// MayLiftFence returns false.
+//
+// Deprecated: A fence is never lifted.
+func (v *Volume) MayLiftFence(*Op) bool { return false }
+
+// FencedRecently returns nil.
+//
+// Deprecated: A fence is never lifted, so no node has to be fenced again. Images lists the fenced nodes.
+func (v *Volume) FencedRecently(FileID, uint32, time.Time) []uint16 { return nil }

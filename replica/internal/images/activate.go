@@ -33,7 +33,8 @@ func (im *Service) Claim(ctx context.Context, volumeName, path string) (already 
 	if err := im.checkFit(ctx, volumeName, path); err != nil {
 		return false, err
 	}
-	return im.claim(ctx, volumeName, path, nil)
+	// Without a list of nodes, a primary of release 0.7.0 would lift the fences of a start that fails.
+	return im.claim(ctx, volumeName, path, im.nodesExcept(nil))
 }
 
 // checkFit returns ErrUnfit if this node should not start the guest of an image.
@@ -61,7 +62,7 @@ func (im *Service) nodesExcept(names []string) []uint16 {
 	return nodes
 }
 
-// claim activates an image. If keep is not nil, only the nodes in keep may remain writers.
+// claim activates an image. Only the nodes in keep may remain writers.
 func (im *Service) claim(ctx context.Context, volumeName, path string, keep []uint16) (already bool, err error) {
 	err = im.UnlessCutOff(ctx, volumeName, func(ctx context.Context) (err error) {
 		already, err = im.changeImage(ctx, volume.Op{Kind: volume.Activate, Nodes: keep}, volumeName, path)

@@ -45,7 +45,7 @@ SCRIPTS = $(filter-out $(UNCHECKED_SCRIPTS),$(shell find agent packaging plugin 
 
 # Go packages by how their tests run: whole clusters in virtual time under test/seeded, agents as
 # processes, tests that only compute, and the rest of the product and of its tools.
-VIRTUAL_TIME = replica/sim agent/internal/protect agent/internal/mirror
+VIRTUAL_TIME = replica/sim agent/internal/imageusers agent/internal/protect agent/internal/mirror
 WITH_AGENTS  = test/lab test/filesystems test/install
 CPU_BOUND    = replica/volume replica/wal test/compat test/seeded packaging/copyright
 PRODUCT      = $(filter-out $(VIRTUAL_TIME),$(call packages_with,^func (Test|Fuzz|Example),agent nfsgw replica))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -50,7 +51,7 @@ func (s *Server) imageRoutes(mux *http.ServeMux) {
 			if err := s.checkActivation(ctx, r.name, path); err != nil {
 				return err
 			}
-			already, err := claim(ctx, c, r.name, path, r.query.Get(migratedFrom))
+			already, err := claim(ctx, c, r.name, path, r.query)
 			out.WasActive = out.WasActive && already
 			return err
 		})
@@ -89,18 +90,28 @@ func (s *Server) imageRoutes(mux *http.ServeMux) {
 	})
 }
 
-// migratedFrom names the source's host in the activation for a live migration. It is a query parameter, because an
-// older agent would refuse an unknown field of the body.
-const migratedFrom = "migrated_from"
+// These are query parameters of an activation, because an older agent would refuse an unknown field of the body.
+const (
+	migratedFrom = "migrated_from" // the source's host, in a live migration
+	proxmoxTask  = "task"          // the type of Proxmox's task, such as vzdump
+)
 
 // MigrationTarget is a Cluster that tells a live migration from other starts.
 type MigrationTarget interface {
 	ClaimForMigration(ctx context.Context, volume, path, sourceHost string) (already bool, err error)
 }
 
-func claim(ctx context.Context, c Cluster, volume, path, sourceHost string) (already bool, err error) {
-	if target, ok := c.(MigrationTarget); ok && sourceHost != "" {
-		return target.ClaimForMigration(ctx, volume, path, sourceHost)
+// taskClaimer is a Cluster that tells backups and clones from starts.
+type taskClaimer interface {
+	ClaimForTask(ctx context.Context, volume, path, task string) (already bool, err error)
+}
+
+func claim(ctx context.Context, c Cluster, volume, path string, query url.Values) (already bool, err error) {
+	if target, ok := c.(MigrationTarget); ok && query.Get(migratedFrom) != "" {
+		return target.ClaimForMigration(ctx, volume, path, query.Get(migratedFrom))
+	}
+	if claimer, ok := c.(taskClaimer); ok {
+		return claimer.ClaimForTask(ctx, volume, path, query.Get(proxmoxTask))
 	}
 	return c.Claim(ctx, volume, path)
 }

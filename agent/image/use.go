@@ -11,8 +11,9 @@ type User struct {
 	Node      string `json:"node"`
 	PID       int    `json:"pid"`
 	Program   string `json:"program"`
-	Guest     int    `json:"guest,omitempty"` // the virtual machine of Proxmox VE that it runs
-	Connected bool   `json:"connected"`       // false: the agent has ended its connection, and it has made no request since
+	Guest     int    `json:"guest,omitempty"`  // the virtual machine of Proxmox VE that it runs
+	Connected bool   `json:"connected"`        // false: the agent has ended its connection, and it has made no request since
+	Cached    bool   `json:"cached,omitempty"` // it has a write cache; releases up to 0.7.0 do not say so
 }
 
 func (u User) String() string {

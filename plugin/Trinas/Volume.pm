@@ -102,6 +102,8 @@ sub change {
     };
     # qemu-server's vm_start_nolock sets this only for the target of a live migration.
     my $query = { migrated_from => $ENV{PVE_MIGRATED_FROM} || undef };
+    # PVE::RESTEnvironment::fork_worker names its process "task UPID:NODE:PID:START:TIME:TYPE:ID:USER:".
+    ($query->{task}) = $0 =~ m/\Atask UPID:(?:[^:]+:){4}([a-z]+):/;
     return Trinas::Agent::ask($scfg, 'POST', $what, body => $body, query => $query, limit => $limit);
 }
 

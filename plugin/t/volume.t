@@ -94,6 +94,11 @@ sub put {
         $CLASS->activate_volume('vms', $scfg, "100/$name", undef, {});
         like($agent->asked()->[0], qr/\APOST activate\?migrated_from=n2 /, "a live migration names its source");
     }
+    {
+        local $0 = 'task UPID:n1:0000A1B2:0012C3D4:6955A0F0:vzdump::root@pam:';
+        $CLASS->activate_volume('vms', $scfg, "100/$name", undef, {});
+        like($agent->asked()->[0], qr/\APOST activate\?task=vzdump /, 'a task names its type');
+    }
 
     # what is only read: it must be there, and the volume usable
     put($scfg, 'images/100/vm-100-disk-2.qcow2', 4096);

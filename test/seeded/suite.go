@@ -22,7 +22,7 @@ const simPackage = "replica/sim"
 
 // packages returns those whose tests run whole clusters in virtual time. The Makefile lists them too.
 func packages() []string {
-	return []string{simPackage, "agent/internal/protect", "agent/internal/mirror"}
+	return []string{simPackage, "agent/internal/imageusers", "agent/internal/protect", "agent/internal/mirror"}
 }
 
 // simulations returns the tests that take their seeds from the package seeds. In any other test the
@@ -31,7 +31,7 @@ func simulations() []string {
 	return []string{
 		"TestMixed", "TestSim", "TestSim_Witness", "TestSim_Guests", "TestSim_Snapshots", "TestSim_NearReads", "TestSim_Fence",
 		"TestSurvive_Seeds", "TestSnapshotAcross_UnderFaults", "TestPoints_UnderFaults", "TestMirror_UnderFaults",
-		"TestSpreadPoints_UnderFaults", "TestSpreadCopies_UnderFaults",
+		"TestSpreadPoints_UnderFaults", "TestSpreadCopies_UnderFaults", "TestSim_Starts",
 	}
 }
 

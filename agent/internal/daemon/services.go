@@ -30,7 +30,7 @@ func (d *daemon) setNode(node *replica.Node) {
 	log := d.log.With("node", node.Name())
 	s := &services{node: node, disks: d.newDisks(node)}
 	d.mu.Lock()
-	s.guarded = imageusers.New(node, s.disks, log)
+	s.guarded = imageusers.New(node, s.disks, d.proxmox(), log)
 	s.files = files.New(node, s.guarded, d.proxmox(), log)
 	s.protection = protect.New(node, s.guarded, d.proxmox(), log)
 	s.mirrors = d.newMirrors(node, s.protection)

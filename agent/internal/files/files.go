@@ -4,7 +4,7 @@
 // It must never let an incomplete file appear under its name, never change an image that is in use,
 // and never leave a temporary file behind permanently.
 //
-// Floor 6.
+// Floor 8.
 package files
 
 import (

@@ -28,12 +28,44 @@ type deferral struct {
 	done   chan struct{}
 }
 
-// Claim activates an image, and cancels a deferred deactivation of it.
+// Claim is ClaimForTask for a caller that may be starting a guest.
 func (n *Node) Claim(ctx context.Context, volumeName, path string) (already bool, err error) {
+	return n.ClaimForTask(ctx, volumeName, path, "")
+}
+
+// ClaimForTask activates an image for a type of Proxmox's tasks, by the rules in start.go. It cancels a deferred
+// deactivation.
+func (n *Node) ClaimForTask(ctx context.Context, volumeName, path, task string) (already bool, err error) {
 	if err := n.prepareClaim(ctx, volumeName, path); err != nil {
 		return false, err
 	}
-	return n.base.Claim(ctx, volumeName, path)
+	if already, err = n.base.Claim(ctx, volumeName, path); err != nil {
+		return false, err
+	}
+	deadline := time.Now().Add(answerWait)
+	err = n.excludeOthers(ctx, volumeName, path, task)
+	for errors.Is(err, errNoAnswer) && time.Now().Before(deadline) && sleep(ctx, time.Second) {
+		if _, err = n.base.Claim(ctx, volumeName, path); err == nil {
+			err = n.excludeOthers(ctx, volumeName, path, task)
+		}
+	}
+	if err == nil {
+		return already, nil
+	}
+	if !already {
+		n.release(volumeName, path)
+	}
+	return false, fmt.Errorf("image %s: %w", path, err)
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // ClaimForMigration is Claim on the target of a live migration.
@@ -44,7 +76,7 @@ func (n *Node) ClaimForMigration(ctx context.Context, volumeName, path, sourceHo
 	return n.base.ClaimForMigration(ctx, volumeName, path, sourceHost)
 }
 
-// prepareClaim prevents the deactivation of an image in the background, and discards outdated cached writes.
+// prepareClaim prevents the deactivation of an image in the background, and calls excludeOutdated.
 func (n *Node) prepareClaim(ctx context.Context, volumeName, path string) error {
 	n.mu.Lock()
 	if n.claimed != nil {
@@ -54,11 +86,15 @@ func (n *Node) prepareClaim(ctx context.Context, volumeName, path string) error 
 	if err := n.cancelDeferred(ctx, nameOf(volumeName, path)); err != nil {
 		return err
 	}
-	return n.discardOutdated(ctx, volumeName, path)
+	return n.excludeOutdated(ctx, volumeName, path)
 }
 
-// discardOutdated may need the primary. Like the activation, it does not wait on a node that is cut off.
-func (n *Node) discardOutdated(ctx context.Context, volumeName, path string) error {
+// excludeOutdated keeps an activation from reviving a fenced guest or its cached writes. Like the activation, it does
+// not wait on a node that is cut off.
+func (n *Node) excludeOutdated(ctx context.Context, volumeName, path string) error {
+	if err := n.refuseFencedGuest(ctx, volumeName, path); err != nil {
+		return fmt.Errorf("image %s: %w", path, err)
+	}
 	err := n.UnlessCutOff(ctx, volumeName, func(ctx context.Context) error {
 		return n.disks.BeforeActivation(ctx, drive.Name(volumeName, path))
 	})
@@ -70,7 +106,7 @@ func (n *Node) discardOutdated(ctx context.Context, volumeName, path string) err
 
 // TakeOver activates an image and fences the named nodes, after it has discarded outdated cached writes.
 func (n *Node) TakeOver(ctx context.Context, volumeName, path string, from []string) (already bool, err error) {
-	if err := n.discardOutdated(ctx, volumeName, path); err != nil {
+	if err := n.excludeOutdated(ctx, volumeName, path); err != nil {
 		return false, err
 	}
 	return n.base.TakeOver(ctx, volumeName, path, from)
@@ -141,12 +177,7 @@ func (n *Node) deactivateUnheld(ctx context.Context, volumeName string, s replic
 // deactivateLater tries until it is done or waiting ends. A try is not cut short by that, so that it
 // cannot overtake the activation that has ended the wait.
 func (n *Node) deactivateLater(waiting context.Context, volumeName string, s replica.ImageState) {
-	for {
-		select {
-		case <-time.After(retryEvery):
-		case <-waiting.Done():
-			return
-		}
+	for sleep(waiting, retryEvery) {
 		holders, err := n.deactivateUnheld(n.life, volumeName, s)
 		if len(holders) > 0 {
 			continue
@@ -202,11 +233,11 @@ func (n *Node) Rollback(ctx context.Context, volumeName, name string, paths []st
 	return n.base.Rollback(ctx, volumeName, name, paths, idle)
 }
 
-// release deactivates an image that was activated for a rollback.
+// release deactivates an image that was activated for a rollback, or for a start that is refused.
 func (n *Node) release(volumeName, path string) {
 	ctx, cancel := context.WithTimeout(n.life, releaseWait)
 	defer cancel()
 	if err := n.Deactivate(ctx, volumeName, path); err != nil && !errors.As(err, new(*image.DeferredError)) {
-		n.log.Debug("an image stays active after a rollback", "volume", volumeName, "image", path, "err", err)
+		n.log.Debug("an unused image stays active", "volume", volumeName, "image", path, "err", err)
 	}
 }

@@ -1,5 +1,5 @@
 // Package imageusers tracks which processes use an image. It must never let an image be deactivated,
-// rolled back or removed while it is in use.
+// rolled back or removed while it is in use, and never let two copies of a guest write it.
 //
 // An activation is a node's right to write an image. It does not show that the image is in use.
 // Proxmox VE activates images that it never deactivates, and deactivates images that another guest
@@ -7,13 +7,14 @@
 // storage plugin finds the processes that use the mount, because the agent is not permitted to
 // inspect their open files.
 //
-// Floor 5.
+// Floor 7.
 package imageusers
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"regexp"
@@ -25,6 +26,7 @@ import (
 
 	"trinas/agent/image"
 	"trinas/agent/internal/ask"
+	"trinas/agent/pve"
 	"trinas/nfsgw/drive"
 	"trinas/replica"
 	"trinas/replica/volume"
@@ -35,12 +37,15 @@ const (
 	usersTopic ask.Topic[usersQuestion, []image.User] = "image-users"
 	// activeTopic asks a node's replica of the named volume for the activated images.
 	activeTopic ask.Topic[string, activeAnswer] = "active-images"
+	// runningTopic asks for the IDs of the guests that run on a node.
+	runningTopic ask.Topic[struct{}, []int] = "running-guests"
 )
 
 // Register adds the topics about the use of images. node returns the agent's node, or why it has none.
 func Register(handlers ask.Handlers, node func() (*Node, error)) {
 	usersTopic.Handle(handlers, ask.With(node, (*Node).answerUsers))
 	activeTopic.Handle(handlers, ask.With(node, (*Node).answerActive))
+	runningTopic.Handle(handlers, ask.With(node, (*Node).answerRunning))
 }
 
 // askWait is how long another node has for its answer.
@@ -52,10 +57,12 @@ type base = replica.Node
 // Node is a replica.Node that respects the users of images.
 type Node struct {
 	*base
-	disks *drive.Server
-	log   *slog.Logger
-	life  context.Context // of what runs in the background
-	end   context.CancelFunc
+	disks   *drive.Server
+	proxmox pve.Dir
+	cgroups fs.FS
+	log     *slog.Logger
+	life    context.Context // of what runs in the background
+	end     context.CancelFunc
 
 	mu       sync.Mutex
 	deferred map[imageName]*deferral
@@ -63,8 +70,9 @@ type Node struct {
 }
 
 // New guards node by the holders of disks.
-func New(node *replica.Node, disks *drive.Server, log *slog.Logger) *Node {
-	n := &Node{base: node, disks: disks, log: log, deferred: map[imageName]*deferral{}, claimed: map[imageName]bool{}}
+func New(node *replica.Node, disks *drive.Server, proxmox pve.Dir, log *slog.Logger) *Node {
+	n := &Node{base: node, disks: disks, proxmox: proxmox, cgroups: os.DirFS("/sys/fs/cgroup"), log: log,
+		deferred: map[imageName]*deferral{}, claimed: map[imageName]bool{}}
 	n.life, n.end = context.WithCancel(context.Background())
 	return n
 }
@@ -133,7 +141,7 @@ var guestPIDFile = regexp.MustCompile(`\x00--?pidfile\x00[^\x00]*/qemu-server/([
 func (n *Node) describe(holders []drive.Holder) []image.User {
 	users := []image.User{}
 	for _, h := range holders {
-		u := image.User{Node: n.Name(), PID: h.PID, Program: "unknown", Connected: h.Connected}
+		u := image.User{Node: n.Name(), PID: h.PID, Program: "unknown", Connected: h.Connected, Cached: h.Cached}
 		if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", h.PID)); err == nil {
 			u.Program = strings.TrimSpace(string(name))
 		}

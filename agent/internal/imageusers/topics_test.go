@@ -10,4 +10,5 @@ import (
 func TestTopics_WireFormat(t *testing.T) {
 	asktest.Check(t, "image-users", usersTopic)
 	asktest.Check(t, "active-images", activeTopic)
+	asktest.Check(t, "running-guests", runningTopic)
 }

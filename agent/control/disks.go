@@ -20,6 +20,9 @@ type Disk struct {
 
 	// WriteBackExport is the same image behind a write cache. Its client must flush, and may have only one connection.
 	WriteBackExport string `json:"writeback_export,omitempty"`
+	// DeviceExport is WriteBackExport for one block device, and differs in each answer. Prefer it: a disk that is opened
+	// again then never gets the cached writes of the one before, even if the agent was down when that was closed.
+	DeviceExport string `json:"device_export,omitempty"`
 }
 
 // Reopened is the answer to POST /v1/volumes/NAME/disk/reopen.

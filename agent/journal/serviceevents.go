@@ -129,15 +129,15 @@ func serviceEvents() []Event {
 		},
 		{
 			Name: "write-cache-dropped", ID: "5e38757c782a45be8753ea3f6e259f5e", Level: slog.LevelWarn,
-			Text: "A guest has ended without flushing its disk",
-			Meaning: "Its process crashed or was killed while writes were in its write cache. They may be missing, " +
-				"as after a power cut. Everything that the guest had flushed is stored.",
-			Next: "Start the guest, and let its file systems recover.",
+			Text: "An image may lack its last unflushed writes",
+			Meaning: "They were in a write cache when the guest was killed or fenced, or when its disk was closed on a full " +
+				"volume. Everything that the guest had flushed is stored. The copy of a disk move has all writes.",
+			Next: "Nothing after a disk move. Otherwise let the disk's file systems recover, as after a power cut.",
 		},
 		{
 			Name: "write-cache-lost", ID: "02f8d42c20934b4d90e4bb056786f48b", Level: slog.LevelError,
 			Text: "A running guest's unflushed writes are lost",
-			Meaning: "This node was fenced, the disk was detached, or the cache's file in /run was removed or damaged. " +
+			Meaning: "This node was fenced, or the cache's file in /run was removed or damaged. " +
 				"The guest gets I/O errors instead of older data. Everything that it had flushed is stored.",
 			Next: "Stop the guest that has this process ID in qm list. Start it again, unless it runs on another node.",
 		},

@@ -62,6 +62,7 @@ func (s *Server) rightTo(ctx context.Context, f *found) (right, error) {
 // hung up, and two would end each other.
 func (d *disk) open(ctx context.Context) error {
 	s, i := d.server, d.image
+	s.awaitClosingCaches(ctx, i)
 	if err := i.lock(ctx); err != nil {
 		return err
 	}
@@ -85,17 +86,22 @@ func (d *disk) open(ctx context.Context) error {
 			return err
 		}
 	}
+	if err = d.register(); err == nil && d.writable {
+		s.saveHolders()
+	}
+	return err
+}
+
+// register adds d to its image's connections, with its cache. The image's lock is held.
+func (d *disk) register() error {
+	s := d.server
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if err := d.findCache(); err != nil {
 		return err
 	}
-	s.mu.Lock()
-	i.disks[d] = struct{}{}
-	if d.writable {
+	if d.image.disks[d] = struct{}{}; d.writable {
 		delete(s.away, d.holder())
-	}
-	s.mu.Unlock()
-	if d.writable {
-		s.saveHolders()
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"trinas/nfsgw/nbd"
 	"trinas/replica/volume"
@@ -98,10 +99,10 @@ func TestCache_EndsWithProcess(t *testing.T) {
 	}
 }
 
-// Goal: a process has no way around its cache, under either name, even if the holders' file is gone.
+// Goal: a process has no way around its cache, and finds it again even if the holders' file is gone.
 func TestCache_OneViewPerProcess(t *testing.T) {
 	g := newCachedGuest(t)
-	for _, name := range []string{"vms/disk", WriteBackPrefix + "vms/disk"} {
+	for _, name := range []string{"vms/disk", WriteBackPrefix + "vms/disk", CachedName("vms/disk")} {
 		if err := g.open(name); err == nil || !strings.Contains(err.Error(), "only one connection") {
 			t.Errorf("a second connection to %s: %v", name, err)
 		}
@@ -112,26 +113,48 @@ func TestCache_OneViewPerProcess(t *testing.T) {
 	g.hangUp()
 	g.check(os.Remove(g.server.opt.HoldersFile))
 	g.restartAgent()
-	g.check(g.open("vms/disk"))
+	g.check(g.open(WriteBackPrefix + "vms/disk"))
 	defer g.hangUp()
 	if g.check(g.export.Flush(t.Context())); !bytes.Equal(g.content(g.file), cachedBlock) {
 		t.Error("the cached write is lost")
 	}
-	if g.check(g.export.Write(t.Context(), 0, bytes.Repeat([]byte{8}, 4096), nil, 0)); g.content(g.file)[0] != 8 {
-		t.Error("a connection that has asked for no cache has one")
+}
+
+// Goal: a new block device never gets the cached writes of an earlier one, and they are logged as dropped. If the earlier
+// device still exists, it gets errors instead of older bytes.
+func TestCache_NextDevice(t *testing.T) {
+	for _, name := range []string{"vms/disk", CachedName("vms/disk")} {
+		g := newCachedGuest(t)
+		g.hangUp()
+		g.check(g.open(name))
+		g.check(g.export.Flush(t.Context()))
+		g.hangUp()
+		g.restartAgent()
+		if log := g.log.String(); g.content(g.file)[0] != 0 || !strings.Contains(log, "write-cache-dropped") || strings.Contains(log, "write-cache-lost") {
+			t.Errorf("%s: the volume has %d, and the log %q", name, g.content(g.file)[0], log)
+		}
+		g.check(g.open(WriteBackPrefix + "vms/disk"))
+		err := g.export.Read(t.Context(), 0, make([]byte, 4096))
+		if g.hangUp(); err == nil || !strings.Contains(g.log.String(), "write-cache-lost") {
+			t.Errorf("%s: the earlier device reads with the error %v, and the log has %q", name, err, &g.log)
+		}
 	}
 }
 
-// Goal: the writes of a detached disk do not arrive when it is attached again. Others may have used it meanwhile.
-func TestCache_Detached(t *testing.T) {
-	g := newCachedGuest(t)
-	g.hangUp()
-	g.server.Forget(7, g.file.File, g.process.Process.Pid)
-	g.check(g.open("vms/disk"))
-	defer g.hangUp()
-	if err := g.export.Flush(t.Context()); err == nil || g.content(g.file)[0] != 0 {
-		t.Errorf("FLUSH: %v, and the volume has %d", err, g.content(g.file)[0])
-	}
+// Goal: a client that closes its disk without a FLUSH loses nothing, and leaves no cache.
+func TestCache_LastFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &node{shared: newShared(t), number: 1}
+		file := n.image("disk", 4096)
+		n.activate(file)
+		s := New(n, Options{HoldersFile: filepath.Join(t.TempDir(), "holders")})
+		c := connect(t, s)
+		c.peer = peerOf(c.far)
+		c.serveCommands(t, CachedName("vms/disk"), nbdWrite)
+		if !bytes.Equal(n.content(file), cachedBlock) || s.Stats().WriteCaches != 0 || s.HasHolders() {
+			t.Errorf("the volume has %d, with %d caches and the holders %v", n.content(file)[0], s.Stats().WriteCaches, s.Holders(7, file.File))
+		}
+	})
 }
 
 // Goal: an activation of an image that is already active here keeps the cache, and an orderly stop empties it.

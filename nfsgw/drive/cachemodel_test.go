@@ -31,8 +31,9 @@ const (
 // and so each snapshot, always has every sector as of its last FLUSH or later. A fenced cache changes nothing.
 //
 // Method: a guest with four queues uses a real server and volume, and reconnects as QEMU does. Requests to the volume
-// are delayed, lose their answers and arrive late. The agent is killed and restarted, and the volume fills up. A run
-// ends with a FLUSH, with fencing, or with the removal of the cache's file.
+// are delayed, lose their answers and arrive late. The agent is killed and restarted, and the volume fills up. The disk
+// is detached, written by another guest, and attached again. A run ends
+// with a FLUSH, with fencing, or with the removal of the cache's file.
 func TestCache_Model(t *testing.T) {
 	t.Parallel()
 	seeds.Each(t, 6, 30, func(t *testing.T, seed uint64) {
@@ -40,29 +41,83 @@ func TestCache_Model(t *testing.T) {
 			m := newCacheModel(t, seed)
 			defer time.Sleep(time.Minute) // for late requests
 			defer func() { m.stopAgent(false) }()
-			var queues sync.WaitGroup
-			var over atomic.Bool
-			for range 4 {
-				queues.Go(func() {
-					for !over.Load() && !t.Failed() {
-						m.request()
-					}
-				})
+			m.runWithFaults()
+			for range 3 {
+				m.lendDisk()
+				m.runWithFaults()
 			}
-			for range 20 {
-				m.pause(100 * time.Millisecond)
-				m.fault()
-			}
-			over.Store(true)
-			queues.Wait()
 			m.loseAnswerWhileIdle()
 			[]func(){m.endFlushed, m.endFenced, m.endWithoutFile}[seed%3]()
 		})
 	})
 }
 
+func (m *cacheModel) runWithFaults() {
+	var queues sync.WaitGroup
+	var over atomic.Bool
+	for range 4 {
+		queues.Go(func() {
+			for !over.Load() && !m.t.Failed() {
+				m.request()
+			}
+		})
+	}
+	for range 6 {
+		m.pause(100 * time.Millisecond)
+		m.fault()
+	}
+	over.Store(true)
+	queues.Wait()
+}
+
+// lendDisk detaches the disk on a full volume. QEMU ignores the failure of its last FLUSH, and its DISC may find no agent.
+// The image stays active here, while a guest on another node overwrites it. The disk is then attached again.
+func (m *cacheModel) lendDisk() {
+	time.Sleep(time.Minute)
+	m.flush()
+	m.full.Store(true)
+	m.change(0, blockSectors, false, 0)
+	if err := m.send(flushRequest); !errors.Is(err, syscall.ENOSPC) {
+		m.t.Errorf("a FLUSH on a full volume returns %v", err)
+	}
+	if m.intN(2) == 0 {
+		m.stopAgent(false)
+		m.server, m.export = New(m, m.opt), CachedName("vms/disk")
+	} else {
+		m.disconnect()
+		c := connect(m.t, m.server)
+		c.peer = peerOf(c.far)
+		m.overSocket.Store(true)
+		c.serveCommands(m.t, m.export, nbdFlush)
+		m.overSocket.Store(false)
+		if m.export != exportOf070 {
+			m.export = CachedName("vms/disk")
+		}
+	}
+	m.full.Store(false)
+	m.version++
+	other := &node{shared: m.shared, number: 2}
+	other.activate(m.file, m.number)
+	other.must(volume.Op{Kind: volume.Write, File: m.file.File, Gen: m.file.Gen, Data: sectorsOf(m.version, modelSectors)})
+	for i := range m.sectors {
+		s := &m.sectors[i]
+		s.history, s.acknowledged, s.flushed = []uint32{m.version}, 0, 0
+	}
+	m.pause(time.Hour)
+	if err := m.server.BeforeActivation(context.Background(), "vms/disk"); err != nil {
+		m.t.Error(err)
+	}
+	m.flush()
+	m.checkVolume()
+}
+
+// exportOf070 is what the plugin of release 0.7.0 gives to every block device. Each run begins with it.
+const exportOf070 = WriteBackPrefix + "vms/disk"
+
 type cacheModel struct {
 	*node
+	export         string
+	overSocket     atomic.Bool // no answer is lost, and lookups take no time: none passes while a socket is read
 	file           volume.Attr
 	opt            Options
 	full           atomic.Bool
@@ -93,7 +148,7 @@ type modelLink struct {
 
 func newCacheModel(t *testing.T, seed uint64) *cacheModel {
 	m := &cacheModel{node: &node{shared: newShared(t), number: 1}, rng: rand.New(rand.NewPCG(seed, 0)), connecting: make(chan struct{}, 1)}
-	m.file = m.image("disk", modelSectors*sectorBytes)
+	m.file, m.export = m.image("disk", modelSectors*sectorBytes), exportOf070
 	m.activate(m.file)
 	for i := range m.sectors {
 		m.sectors[i].history = []uint32{0}
@@ -114,11 +169,13 @@ func (m *cacheModel) pause(most time.Duration) { time.Sleep(time.Duration(m.intN
 // Do is the unreliable way to the volume.
 func (m *cacheModel) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
 	if !op.Kind.Mutates() {
-		m.pause(time.Millisecond)
-		defer m.pause(10 * time.Millisecond)
+		if !m.overSocket.Load() {
+			m.pause(time.Millisecond)
+			defer m.pause(10 * time.Millisecond)
+		}
 		return m.node.Do(ctx, vol, op, res)
 	}
-	sent, answer, unanswered := *op, make(chan volume.Result, 1), m.loseNextAnswer.Swap(false) || m.intN(200) == 0
+	sent, answer, unanswered := *op, make(chan volume.Result, 1), m.loseNextAnswer.Swap(false) || m.intN(200) == 0 && !m.overSocket.Load()
 	sent.Data, sent.Room = slices.Clone(op.Data), nil
 	go func() {
 		if m.pause(10 * time.Millisecond); unanswered {
@@ -168,7 +225,7 @@ func (m *cacheModel) connect() {
 	l.peer = peerOf(l.far)
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	var err error
-	if l.export, _, err = l.Open(l.ctx, WriteBackPrefix+"vms/disk"); err != nil {
+	if l.export, _, err = l.Open(l.ctx, m.export); err != nil {
 		panic(err)
 	}
 	m.link = l

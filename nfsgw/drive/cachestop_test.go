@@ -30,7 +30,7 @@ func TestCache_StopBesideHungRequest(t *testing.T) {
 		go func() { _ = g.server.Shutdown(ctx) }()
 		time.Sleep(2 * time.Second)
 
-		path := g.server.cachePath(g.export.(cachedDisk).disk.holder())
+		path := g.server.cachePath(g.export.(cachedDisk).disk.cacheID())
 		before, err := os.ReadFile(path)
 		g.check(err)
 		close(hung)

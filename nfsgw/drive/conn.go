@@ -85,7 +85,7 @@ func (c *conn) Open(ctx context.Context, name string) (nbd.Export, nbd.Info, err
 	if d.cache == nil {
 		return d, info, nil
 	}
-	cached, err := d.cache.Connect(ctx, d, d.writeBack)
+	cached, err := d.cache.Connect(ctx, d)
 	if err != nil {
 		return nil, nbd.Info{}, errors.Join(err, d.Close())
 	}
@@ -162,7 +162,8 @@ type found struct {
 	name         string // the export's
 	volume, path string
 	size         int64
-	writeBack    bool // the name asks for a write cache
+	writeBack    bool   // the name asks for a write cache
+	token        string // of CachedName
 }
 
 // Name is the export's name of the image at path from a volume's root.
@@ -179,7 +180,7 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 	refuse := func(format string, a ...any) (found, error) {
 		return found{}, fmt.Errorf("%w as %s: %s", nbd.ErrNoExport, name, fmt.Sprintf(format, a...))
 	}
-	plain, writeBack := strings.CutPrefix(name, WriteBackPrefix)
+	plain, token, writeBack := splitCachedName(name)
 	vol, path, _ := strings.Cut(plain, "/")
 	names := volume.SplitPath(string(text.ParseName(path)))
 	exports := s.node.Exports()
@@ -190,7 +191,7 @@ func (s *Server) find(ctx context.Context, name string) (found, error) {
 	case at < 0:
 		return refuse("there is no such volume")
 	}
-	f := found{name: name, volume: vol, path: strings.Join(names, "/"), writeBack: writeBack}
+	f := found{name: name, volume: vol, path: strings.Join(names, "/"), writeBack: writeBack, token: token}
 	f.vol = exports[at].ID
 	file, err := volume.ClientOf(s.node.Do, f.vol).Find(ctx, f.path)
 	switch {

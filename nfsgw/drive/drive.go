@@ -87,7 +87,7 @@ type Server struct {
 	images    map[imageID]*image // those with connections
 	settled   map[imageID]bool   // no connection that has ended has changes in flight
 	away      map[holderID]bool  // holders whose connection the server has ended
-	caches    map[holderID]*writecache.Cache
+	caches    map[cacheID]*writecache.Cache
 
 	saving sync.Mutex // of HoldersFile; before mu
 }
@@ -107,10 +107,10 @@ func New(node Node, opt Options) *Server {
 	s := &Server{
 		node: node, opt: opt, nbd: nbd.NewServer(opt.NBD),
 		conns: map[*conn]struct{}{}, images: map[imageID]*image{}, settled: map[imageID]bool{}, away: map[holderID]bool{},
-		caches: map[holderID]*writecache.Cache{}, cacheBudget: writecache.Budget{LimitBytes: cmp.Or(opt.CacheBytes, 64<<20)},
+		caches: map[cacheID]*writecache.Cache{}, cacheBudget: writecache.Budget{LimitBytes: cmp.Or(opt.CacheBytes, 64<<20)},
 	}
-	s.loadHolders()
 	s.ctx, s.end = context.WithCancel(context.Background())
+	s.loadHolders()
 	return s
 }
 

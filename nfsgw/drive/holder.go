@@ -21,6 +21,7 @@ type Holder struct {
 	File      volume.FileID `json:"file"`
 	Connected bool          `json:"-"`
 	Cached    bool          `json:"cached,omitempty"` // it has a write cache
+	Token     string        `json:"token,omitempty"`  // of that cache (CachedName)
 }
 
 type holderID struct {
@@ -56,8 +57,15 @@ func (s *Server) holders(wanted func(imageID) bool) (all []Holder) {
 		}
 	}
 	s.removeUnownedCaches()
+	tokens := map[holderID]string{} // findCache leaves a holder only one cache that works
+	for id, cache := range s.caches {
+		if wanted(id.imageID) && !cache.IsLost() {
+			tokens[id.holderID] = id.token
+		}
+	}
 	for h, is := range connected {
-		all = append(all, Holder{Process: h.Process, Volume: h.vol, File: h.file, Connected: is, Cached: s.caches[h] != nil})
+		token, cached := tokens[h]
+		all = append(all, Holder{Process: h.Process, Volume: h.vol, File: h.file, Connected: is, Cached: cached, Token: token})
 	}
 	slices.SortFunc(all, func(a, b Holder) int { return cmp.Compare(a.PID, b.PID) })
 	return all
@@ -87,8 +95,8 @@ func (s *Server) IfUnheld(ctx context.Context, vol volume.ID, file volume.FileID
 // Forget is told that a holder without a connection has closed the file, which the server cannot see.
 func (s *Server) Forget(vol volume.ID, file volume.FileID, pid int) {
 	closed := func(h holderID) bool { return h.imageID == imageID{vol, file} && h.PID == pid && s.away[h] }
-	s.discardCaches(errors.New("the disk was detached"), closed)
 	s.mu.Lock()
+	s.discardCaches(errDiskClosed, func(id cacheID) bool { return closed(id.holderID) })
 	maps.DeleteFunc(s.away, func(h holderID, _ bool) bool { return closed(h) })
 	s.mu.Unlock()
 	s.saveHolders()
@@ -127,11 +135,11 @@ func (s *Server) loadHolders() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.opt.Log.Debug("cannot read which processes have images open", "err", err)
 	}
-	cached := map[holderID]bool{}
+	cached := map[cacheID]bool{}
 	for _, h := range saved {
 		id := holderID{imageID{h.Volume, h.File}, h.Process}
 		if s.away[id] = true; h.Cached {
-			cached[id] = true
+			cached[cacheID{id, h.Token}] = true
 		}
 	}
 	s.loadCaches(cached)

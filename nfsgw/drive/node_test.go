@@ -2,6 +2,7 @@ package drive
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -181,4 +182,30 @@ func (c *client) open(t testing.TB, name string) (*disk, nbd.Info) {
 		t.Fatal(err)
 	}
 	return export.(*disk), info
+}
+
+// NBD's commands.
+const nbdWrite, nbdDisc, nbdFlush = 1, 2, 3
+
+// serveCommands opens an export over the real protocol, and returns once the commands and a DISC have been served. A write
+// puts cachedBlock at the start of the disk.
+func (c *client) serveCommands(t testing.TB, name string, commands ...uint32) {
+	t.Helper()
+	const fixedNoZeros, optionExportName, requestMagic, cookie, offset = uint32(3), uint32(1), uint32(0x25609513), uint64(1), uint64(0)
+	fields := []any{fixedNoZeros, []byte("IHAVEOPT"), optionExportName, uint32(len(name)), []byte(name)}
+	for _, command := range append(commands, nbdDisc) {
+		data := []byte{}
+		if command == nbdWrite {
+			data = cachedBlock
+		}
+		fields = append(fields, requestMagic, command, cookie, offset, uint32(len(data)), data)
+	}
+	for _, field := range fields {
+		if err := binary.Write(c.far, binary.BigEndian, field); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := c.Serve(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 }

@@ -12,7 +12,7 @@ type Stats struct {
 	Reads, Writes, Zeros    latency.Counts // Zeros: discards, too
 	ReadBytes, WrittenBytes uint64
 	Connections             int   // now
-	WriteCaches             int   // now: one for each disk of a running process that has asked for one
+	WriteCaches             int   // now: one for each open disk that has asked for one
 	WriteCacheBytes         int64 // their memory
 }
 

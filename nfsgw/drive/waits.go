@@ -27,7 +27,8 @@ func (s *Server) Waits(minAge time.Duration) (files []FileWait, opens []OpenWait
 	defer s.mu.Unlock()
 	for c := range s.conns {
 		if age := now.Sub(c.opening); !c.opening.IsZero() && age >= minAge {
-			vol, path, _ := strings.Cut(strings.TrimPrefix(c.asked, WriteBackPrefix), "/")
+			export, _, _ := splitCachedName(c.asked)
+			vol, path, _ := strings.Cut(export, "/")
 			opens = append(opens, OpenWait{Volume: vol, Path: text.ParseName(path), Age: age})
 		}
 	}

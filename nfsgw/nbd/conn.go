@@ -87,6 +87,7 @@ type Conn struct {
 	ended          chan error // receives the reason why reading has stopped
 	out            output
 	left           atomic.Bool // the client has ended the connection
+	disconnected   bool        // it has done so with DISC
 
 	// ctx is cancelled when the connection closes, and all requests use it unchanged. end cancels
 	// it with a cause, which also closes the connection.
@@ -119,6 +120,7 @@ func (c *Conn) Serve(ctx context.Context) error {
 		c.readLoop()
 		err = <-c.ended
 	}
+	c.disconnected = err == errDisconnect
 	c.left.Store(err == errDisconnect || c.Left())
 	if err == errStopped || err == errDisconnect {
 		c.requests.Wait() // requests in flight are still answered
@@ -152,6 +154,9 @@ func (c *Conn) Left() bool {
 	hungUp, err := c.peerClosed()
 	return hungUp && err == nil || c.left.Load()
 }
+
+// Disconnected reports whether the client has closed the export with DISC. Only Export.Close may call it.
+func (c *Conn) Disconnected() bool { return c.disconnected }
 
 // HungUp reports whether the client has closed its end. What it sent before may still be unread.
 func (c *Conn) HungUp() bool {

@@ -57,7 +57,7 @@ sub blockdev {
 }
 
 # where_is returns the agent's NBD socket, whether the image is inactive on this node, and its export
-# names: without a write cache, and with one if the agent has that.
+# names: without a write cache, and with one if the agent has that. The second is for one block device.
 sub where_is {
     my ($scfg, $path) = @_;
 
@@ -65,8 +65,9 @@ sub where_is {
     my ($socket) = ($disk->{socket} // '') =~ m!\A(/[^\x00-\x1f]{1,106})\z!;
     my $name = qr!\A([^\x00-\x1f]{1,4096})\z!;
     my ($export) = ($disk->{export} // '') =~ $name;
+    my ($cached_export) = ($disk->{device_export} // $disk->{writeback_export} // '') =~ $name;
     die "the agent does not say where the disk is\n" if !defined($socket) || !defined($export);
-    return ($socket, Trinas::Agent::is_true($disk->{inactive}), $export, ($disk->{writeback_export} // '') =~ $name);
+    return ($socket, Trinas::Agent::is_true($disk->{inactive}), $export, $cached_export);
 }
 
 # nodes_of returns an array reference with the names of the block nodes through which a local guest
@@ -78,10 +79,9 @@ sub nodes_of {
     # A caller that knows of a running guest has loaded this module. The storage layer does not load it.
     my $ask = PVE::QemuServer::Monitor->can('mon_cmd') or return;
     my $nodes = eval {
-        my (undef, undef, @exports) = where_is($scfg, $path);
-        my $export = join('|', map { quotemeta } @exports);
+        my (undef, undef, $export) = where_is($scfg, $path);
         my $all = $ask->($vmid, 'query-named-block-nodes', flat => JSON::true);
-        [grep { $_->{drv} eq 'nbd' && $_->{file} =~ m!\Anbd\+unix:///(?:$export)\?socket=! } @$all];
+        [grep { $_->{drv} eq 'nbd' && $_->{file} =~ m!\Anbd\+unix:///(?:writeback:(?:\w+:)?)?\Q$export\E\?socket=! } @$all];
     } or return;
     return [map { $_->{'node-name'} =~ m/\A([A-Za-z0-9._-]+)\z/ ? $1 : () } @$nodes];
 }

@@ -31,7 +31,8 @@ sub agent {
         return $opt{over}->{$what}->($body) if $opt{over}->{$what};
         return (426, { error => 'too old' }) if $what =~ m/^disk/ && $header->{'trinas-level'} < 5;
         my $export = 'vms/' . ($path // '') =~ s/%2F/\//gr;
-        return (200, { socket => $socket, export => $export, writeback_export => "writeback:$export" }) if $what eq 'disk';
+        my %device = $opt{token} ? (device_export => 'writeback:' . $opt{token}++ . ":$export") : ();
+        return (200, { socket => $socket, export => $export, writeback_export => "writeback:$export", %device }) if $what eq 'disk';
         return (200, { serving => JSON::true });
     }, level => $opt{level} // 5)->use_it();
 }
@@ -199,13 +200,14 @@ sub dies {
     return eval { $code->(); 1 } ? '' : $@;
 }
 
-for my $prefix ('', 'writeback:') {
+for my $prefix ('', 'writeback:', 'writeback:A1:') {
     Trinas::Qemu::require_programs();
     my $scfg = scfg('trinas-disks' => 'nbd', 'trinas-write-cache' => !!$prefix);
     my $path = put($scfg, $name, 1 << 20);
     $qemu = Trinas::Qemu->new($path, "${prefix}vms/images/$name");
     $qemu->serve();
-    my $agent = agent(socket => $qemu->{socket}, over => { 'disk/reopen' => sub { $qemu->serve(); return (200, {}) } });
+    my ($token) = $prefix =~ m/:(\w+):/; # the agent's later answers have other ones
+    my $agent = agent(socket => $qemu->{socket}, token => $token, over => { 'disk/reopen' => sub { $qemu->serve(); return (200, {}) } });
     $qemu->start(options($scfg, $name));
     my $size = sub { (grep { $_->{'node-name'} eq 'drive-scsi0' } @{ $qemu->ask('query-named-block-nodes') })[0]->{image}->{'virtual-size'} };
     is($size->(), 1 << 20, 'QEMU has the disk');

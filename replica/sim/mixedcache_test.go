@@ -169,7 +169,7 @@ func (g *cachedGuest) connect() error {
 	if err := g.exchange(make([]byte, greetingBytes)); err != nil {
 		return err
 	}
-	name := []byte(nbddrive.WriteBackPrefix + nbddrive.Name("v", cachedImage))
+	name := []byte(nbddrive.WriteBackPrefix + "device1:" + nbddrive.Name("v", cachedImage))
 	return g.exchange(make([]byte, exportBytes), fixedNoZeros, []byte("IHAVEOPT"), optionExportName, uint32(len(name)), name)
 }
 

@@ -22,28 +22,19 @@ const firstImage, movedImage = "images/100/vm-100-disk-0.raw", "images/100/vm-10
 // Method: real agents and QEMU. Each step begins with writes that are only in the write cache.
 func TestWriteCache(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
-		need.Missing(t, err)
-	}
-	u := newPlay(t, 5*time.Minute, Options{Config: MetricsConfig})
-	u.must(u.lab.Form(u.ctx))
-	u.must(u.lab.CreateVolume(u.ctx, "v"))
-	const chunks = 16
-	for name, size := range map[string]int64{firstImage: chunks * chunkBytes, movedImage: chunks * chunkBytes, "filler": 1 << 30} {
-		image, err := u.lab.Nodes[0].OpenImages(u.ctx, "v", name)
-		u.must(err)
-		u.must(image.Truncate(u.ctx, size))
-		image.Close()
-	}
-	g := u.startCachedGuest(u.lab.Nodes[0], firstImage, make([]byte, chunks))
+	u := newCachePlay(t, Options{Config: MetricsConfig})
+	u.restartAs(u.lab.Nodes[0], programAt(t, release070))
+	u.allUpToDate()
+	g := u.startCachedGuest(u.lab.Nodes[0], firstImage, make([]byte, imageChunks))
+	g.node.binary = currentProgram(t)
 	for _, step := range []struct {
 		name string
 		do   func()
 	}{
-		{"killed agent", g.leaveCachedWrites}, {"orderly restart", g.restartAgent}, {"failover", g.failOver},
+		{"upgrade", g.leaveCachedWrites}, {"killed agent", g.leaveCachedWrites}, {"orderly restart", g.restartAgent}, {"failover", g.failOver},
 		{"live migration", g.migrate}, {"disk move", g.moveDisk}, {"resize", g.resize}, {"snapshot", g.snapshot},
 		{"full volume", g.fillVolume}, {"fencing", g.fence}, {"removed cache file", g.removeCacheFile},
-		{"downgrade", g.prepareDowngrade},
+		{"move off a full volume", g.moveOffFullVolume}, {"downgrade", g.prepareDowngrade},
 	} {
 		t.Log(step.name)
 		step.do()
@@ -52,6 +43,25 @@ func TestWriteCache(t *testing.T) {
 		g.awaitFlush(false)
 		g.expectStored()
 	}
+}
+
+const imageChunks = 20
+
+// newCachePlay returns a cluster whose volume v has the images for a cachedGuest.
+func newCachePlay(t *testing.T, opt Options) *play {
+	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
+		need.Missing(t, err)
+	}
+	u := newPlay(t, 6*time.Minute, opt)
+	u.must(u.lab.Form(u.ctx))
+	u.must(u.lab.CreateVolume(u.ctx, "v"))
+	for name, size := range map[string]int64{firstImage: imageChunks * chunkBytes, movedImage: imageChunks * chunkBytes, "filler": 1 << 30} {
+		image, err := u.lab.Nodes[0].OpenImages(u.ctx, "v", name)
+		u.must(err)
+		u.must(image.Truncate(u.ctx, size))
+		image.Close()
+	}
+	return u
 }
 
 // peers returns the other nodes.
@@ -139,20 +149,50 @@ func (g *cachedGuest) migrate() {
 	*g = *target
 }
 
-func (g *cachedGuest) moveDisk() {
-	g.leaveCachedWrites()
-	g.do("blockdev-add", g.blockdev(movedImage))
+// mirrorTo does what qm disk move does. meanwhile runs before the switch.
+func (g *cachedGuest) mirrorTo(image string, blockdev qmpArgs, meanwhile func()) {
+	g.do("blockdev-add", blockdev)
 	g.do("blockdev-mirror", qmpArgs{
-		"job-id": "move", "device": filepath.Base(g.image), "target": filepath.Base(movedImage), "sync": "full", "auto-dismiss": false,
+		"job-id": "move", "device": filepath.Base(g.image), "target": filepath.Base(image), "sync": "full", "auto-dismiss": false,
 	})
 	g.awaitStatus("query-jobs", "ready")
-	g.write(g.firstHole())
+	meanwhile()
 	g.do("job-complete", qmpArgs{"id": "move"})
 	g.awaitStatus("query-jobs", "concluded")
 	g.do("job-dismiss", qmpArgs{"id": "move"})
 	g.do("blockdev-del", qmpArgs{"node-name": filepath.Base(g.image)})
-	g.image = movedImage
+	g.image = image
+}
+
+func (g *cachedGuest) moveDisk() {
+	g.leaveCachedWrites()
+	g.mirrorTo(movedImage, g.blockdev(movedImage), func() { g.write(g.firstHole()) })
 	g.expectStored()
+}
+
+// moveOffFullVolume moves the disk of a paused guest to a local file, and later back. The cache must end with the old
+// disk, without a report that the guest has lost writes.
+func (g *cachedGuest) moveOffFullVolume() {
+	logged := func(event string) int {
+		log, err := os.ReadFile(g.node.LogFile())
+		g.must(err)
+		return bytes.Count(log, []byte(event))
+	}
+	image, local := g.image, filepath.Join(g.node.Dir, "local.raw")
+	lost, dropped := logged("write-cache-lost"), logged("write-cache-dropped")
+	g.writeToFullVolume()
+	g.must(os.WriteFile(local, make([]byte, len(g.chunks)*chunkBytes), 0o600))
+	g.mirrorTo(local, qmpArgs{"driver": "file", "node-name": filepath.Base(local), "filename": local}, func() {})
+	g.awaitFlush(false)
+	g.readAll()
+	g.must(g.node.Await(g.ctx, "the end of the cache", func(ctx context.Context) (bool, error) {
+		caches, err := g.node.Metric(ctx, "trinas_nbd_write_caches")
+		return err == nil && caches == 0 && logged("write-cache-dropped") > dropped, err
+	}))
+	g.says(g.node, 0, "", "volume", "set", "v", "--quota", "none")
+	if g.mirrorTo(image, g.blockdev(image), func() {}); logged("write-cache-lost") > lost {
+		g.t.Error("a successful move has logged a loss")
+	}
 }
 
 // resize does what the storage plugin does. A full volume keeps the write in the cache while QEMU is connected.
@@ -210,17 +250,22 @@ func (g *cachedGuest) fillVolume() {
 	g.expectStored()
 }
 
+// awaitFenceBy activates the image on another node, until that has fenced the guest's unreachable one.
+func (g *cachedGuest) awaitFenceBy(other *Node) {
+	g.must(other.Await(g.ctx, "an activation that fences", func(ctx context.Context) (bool, error) {
+		g.must(other.Activate(ctx, "v", g.image))
+		images, err := other.control.Images(ctx, "v", "")
+		return slices.ContainsFunc(images, func(i control.Image) bool { return slices.Contains(i.Barred, g.node.Name) }), err
+	}))
+}
+
 // fence lets another node write the image, and activates it on the old node before QEMU has reconnected.
 func (g *cachedGuest) fence() {
 	stored, other := slices.Clone(g.chunks), g.peers()[0]
 	g.leaveCachedWrites()
 	g.must(g.lab.Cut(g.ctx, g.node))
 	g.says(g.node, 1, "cut off", "image", "activate", "v", firstImage)
-	g.must(other.Await(g.ctx, "an activation that fences", func(ctx context.Context) (bool, error) {
-		g.must(other.Activate(ctx, "v", g.image))
-		images, err := other.control.Images(ctx, "v", "")
-		return slices.ContainsFunc(images, func(i control.Image) bool { return slices.Contains(i.Barred, g.node.Name) }), err
-	}))
+	g.awaitFenceBy(other)
 	disk, err := other.OpenDisk(g.ctx, "v", g.image)
 	g.must(err)
 	stored[0] = g.writes + 1
@@ -250,9 +295,9 @@ func (g *cachedGuest) removeCacheFile() {
 // prepareDowngrade follows the advice of the refusal: the node is ready once the guest has left it.
 func (g *cachedGuest) prepareDowngrade() {
 	n := g.node
-	g.says(n, 2, "--delete trinas-write-cache", prepareDowngrade(n, "0.6.0")...)
+	g.says(n, 2, "--delete trinas-write-cache", prepareDowngrade(n, "0.7.0")...)
 	g.migrate()
-	g.says(n, 0, "This node is ready for release 0.6.0", prepareDowngrade(n, "0.6.0")...)
+	g.says(n, 0, "This node is ready for release 0.7.0", prepareDowngrade(n, "0.7.0")...)
 }
 
 // expectLost expects only errors, also after a restart of the agent. It then starts the guest again, which must find

@@ -3,6 +3,7 @@ package lab
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -61,7 +62,8 @@ func (g *cachedGuest) blockdev(image string) qmpArgs {
 	at, err := g.node.activateDisk(g.ctx, "v", image)
 	g.must(err)
 	return qmpArgs{"driver": "raw", "node-name": filepath.Base(image), "file": qmpArgs{
-		"driver": "nbd", "server": qmpArgs{"type": "unix", "path": at.Socket}, "export": at.WriteBackExport, "reconnect-delay": 600,
+		"driver": "nbd", "server": qmpArgs{"type": "unix", "path": at.Socket}, "export": cmp.Or(at.DeviceExport, at.WriteBackExport),
+		"reconnect-delay": 600,
 	}}
 }
 

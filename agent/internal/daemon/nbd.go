@@ -137,7 +137,8 @@ func (d *daemon) Disk(ctx context.Context, volume, path string) (control.Disk, e
 	state, err := node.ImageState(ctx, volume, path) // after an error, the NBD connection reports the cause
 	inactive := err == nil && !state.Stale && !slices.Contains(state.Writers, node.Name())
 	export := drive.Name(volume, path)
-	return control.Disk{Socket: d.diskPath, Export: export, WriteBackExport: drive.WriteBackPrefix + export, Inactive: inactive}, nil
+	return control.Disk{Socket: d.diskPath, Export: export, WriteBackExport: drive.WriteBackPrefix + export,
+		DeviceExport: drive.CachedName(export), Inactive: inactive}, nil
 }
 
 // Reopen closes the connections to an image.

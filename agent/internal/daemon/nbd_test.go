@@ -42,6 +42,10 @@ func TestDaemon_Disks(t *testing.T) {
 			t.Fatal(err)
 		}
 		disk, err := client.Disk(t.Context(), "vm", "/images//100/x.raw")
+		if next, _ := client.Disk(t.Context(), "vm", "images/100/x.raw"); err == nil && next.DeviceExport == disk.DeviceExport {
+			t.Errorf("two block devices get the export %q", disk.DeviceExport)
+		}
+		disk.DeviceExport = ""
 		switch {
 		case want == "" && (err != nil || disk != control.Disk{Socket: socket, Export: "vm/images/100/x.raw", WriteBackExport: "writeback:vm/images/100/x.raw"}):
 			t.Errorf("disk: %+v, %v", disk, err)

@@ -1,4 +1,4 @@
-// Package writecache is the volatile write cache of one process's disk. It acknowledges a write once that is in a
+// Package writecache is the volatile write cache of one open disk. It acknowledges a write once that is in a
 // file on a tmpfs, which outlives the agent, and then passes it on to the volume. nfsgw/DESIGN.md has the rules.
 //
 // It must never answer a FLUSH before the volume has all earlier writes, and never let the process read older bytes
@@ -62,8 +62,8 @@ func (c *change) isCached() bool                  { return c.buffer != nil }
 func (c *change) data() []byte                    { return c.buffer[nbd.Headroom:] }
 func (c *change) overlaps(offset, end int64) bool { return c.offset < end && offset < c.end }
 
-// Cache holds the writes that were acknowledged to a process, and that the volume may still lack. It lasts as long as
-// that process. One connection at a time uses it.
+// Cache holds the writes that were acknowledged to a process, and that the volume may still lack. It lasts until that
+// process closes the disk. One connection at a time uses it.
 type Cache struct {
 	path   string
 	budget *Budget
@@ -72,6 +72,7 @@ type Cache struct {
 
 	mu   sync.Mutex
 	file *file // nil once the cache is lost or closed: every request then fails
+	loss error // why it is lost, until a connection has logged that
 	// Invariant: no two changes overlap. So they can be sent in any order, and more than once.
 	changes     []*change // the oldest first
 	writes      int       // those of changes that are cached
@@ -118,24 +119,32 @@ func (c *Cache) IsDirty() bool {
 	return c.writes > 0
 }
 
+// IsLost reports whether every request fails.
+func (c *Cache) IsLost() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.file == nil
+}
+
 // Discard drops the cached writes. If there were any, the cache is lost.
 func (c *Cache) Discard(cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.writes > 0 {
+		c.logDropped(cause)
 		c.lose(cause)
 	}
 }
 
-// Remove deletes the file of a process that has ended. Its Cache, if any, must be closed.
-func Remove(path string, log *slog.Logger) {
-	if f, writes, err := openFile(path); err == nil {
-		if _ = f.Close(); len(writes) > 0 {
-			log.Warn("a guest has ended without flushing its disk: its last writes may be missing, as after a power cut",
-				"event", "write-cache-dropped", "writes", len(writes))
-		}
+// Remove drops the cached writes and the file, once no connection can ask for them again.
+func (c *Cache) Remove(cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.writes > 0 {
+		c.logDropped(cause)
 	}
-	_ = os.Remove(path) // otherwise the next run of the agent removes it
+	c.close()
+	_ = os.Remove(c.path) // otherwise the next run of the agent removes it
 }
 
 // Close frees the memory, and keeps the file.
@@ -161,9 +170,23 @@ func (c *Cache) close() {
 // lose makes every request fail from now on. The empty file tells later runs of the agent the same.
 func (c *Cache) lose(cause error) {
 	c.close()
-	cause = errors.Join(cause, os.WriteFile(c.path, nil, 0o600))
-	c.log.Error("a guest's unflushed writes are lost, so its disk answers only with errors: stop the guest, "+
-		"and start it again unless it runs on another node", "event", "write-cache-lost", "cause", cause)
+	if c.loss = errors.Join(cause, os.WriteFile(c.path, nil, 0o600)); c.IsConnected() {
+		c.logLoss()
+	}
+}
+
+// logLoss is for a cache with a connection. Without one, the guest may have closed the disk, and then needs no restart.
+func (c *Cache) logLoss() {
+	if c.loss != nil {
+		c.log.Error("a guest's unflushed writes are lost, so its disk answers only with errors: stop the guest, "+
+			"and start it again unless it runs on another node", "event", "write-cache-lost", "cause", c.loss)
+		c.loss = nil
+	}
+}
+
+func (c *Cache) logDropped(cause error) {
+	c.log.Warn("an image may lack its last unflushed writes, as after a power cut; after a disk move, that concerns only the old image",
+		"event", "write-cache-dropped", "writes", c.writes, "cause", cause)
 }
 
 // add caches a write. It returns false if the cache, the budget or the tmpfs is full.

@@ -1,6 +1,7 @@
 package writecache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -21,23 +22,21 @@ const (
 
 // Conn is a disk with its cache, as one connection uses it (nbd.Export).
 type Conn struct {
-	cache     *Cache
-	disk      nbd.Export
-	writeBack bool
-	ctx       context.Context // of the cached writes in flight
-	senders   workers.Pool
-	sending   sync.WaitGroup
-	timer     *time.Timer
+	cache   *Cache
+	disk    nbd.Export
+	ctx     context.Context // of the cached writes in flight
+	senders workers.Pool
+	sending sync.WaitGroup
+	timer   *time.Timer
 
 	unsentBytes int // guarded by cache.mu
 }
 
-// Connect waits until the previous Conn is closed, and then sends what that has left. Without writeBack, no further
-// write is cached. The Conn closes disk.
+// Connect waits until the previous Conn is closed, and then sends what that has left. The Conn closes disk.
 //
 // disk must make each change durable before it returns. If the outcome is unknown, it must return nbd.ErrNoReply,
 // and that change must not take effect after the next Connect.
-func (c *Cache) Connect(ctx context.Context, disk nbd.Export, writeBack bool) (*Conn, error) {
+func (c *Cache) Connect(ctx context.Context, disk nbd.Export) (*Conn, error) {
 	select {
 	case c.inUse <- struct{}{}:
 	case <-ctx.Done():
@@ -45,7 +44,8 @@ func (c *Cache) Connect(ctx context.Context, disk nbd.Export, writeBack bool) (*
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	conn := &Conn{cache: c, disk: disk, writeBack: writeBack}
+	c.logLoss()
+	conn := &Conn{cache: c, disk: disk}
 	conn.ctx, c.stopSending = context.WithCancel(context.Background())
 	conn.timer = time.AfterFunc(0, func() {
 		c.mu.Lock()
@@ -71,7 +71,7 @@ func (c *Conn) Close() error {
 // its own request.
 func (c *Conn) Write(ctx context.Context, offset int64, p, buffer []byte, how nbd.Flags) error {
 	end := offset + int64(len(p))
-	cacheable := c.writeBack && how&nbd.FUA == 0 && (offset|end)%disk.BlockBytes == 0 && len(p) <= slotBytes
+	cacheable := how&nbd.FUA == 0 && (offset|end)%disk.BlockBytes == 0 && len(p) <= slotBytes
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
 	for {
@@ -108,6 +108,16 @@ func (c *Conn) Flush(ctx context.Context) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
 	return c.await(ctx, c.cache.filter((*change).isCached))
+}
+
+// Finish is the last Flush, for a client that has closed the disk. It does not repeat a write that has failed, because
+// the image may have its next user by now.
+func (c *Conn) Finish(ctx context.Context) {
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	if len(c.cache.filter(func(w *change) bool { return w.failed })) == 0 {
+		_ = c.await(ctx, c.cache.filter((*change).isCached)) // Remove logs what is left
+	}
 }
 
 // Read puts the cached writes over the volume's data. It does not wait for them, so it works on a full volume too.
@@ -228,8 +238,9 @@ func (c *Conn) send() {
 	}
 }
 
-// await waits for one attempt at each of the changes, and returns the first error of a cached write.
-func (c *Conn) await(ctx context.Context, changes []*change) error {
+// await waits for one attempt at each of the changes, and returns the first error of a cached write. It waits
+// for the others too, because QEMU may close the disk after that error.
+func (c *Conn) await(ctx context.Context, changes []*change) (first error) {
 	if err := c.failure(); err != nil {
 		return err
 	}
@@ -246,11 +257,9 @@ func (c *Conn) await(ctx context.Context, changes []*change) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if a.err != nil {
-			return a.err
-		}
+		first = cmp.Or(first, a.err)
 	}
-	return nil
+	return first
 }
 
 // awaitNone returns when no change matches.

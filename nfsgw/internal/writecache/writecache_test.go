@@ -53,7 +53,7 @@ func must(t *testing.T, err error) {
 }
 
 func connect(t *testing.T, c *Cache) *Conn {
-	conn, err := c.Connect(t.Context(), &slowDisk{}, true)
+	conn, err := c.Connect(t.Context(), &slowDisk{})
 	must(t, err)
 	t.Cleanup(func() { conn.Close(); c.Close() })
 	return conn

@@ -94,6 +94,10 @@ func (h *host) Mend(ctx context.Context, bad *volume.BadBlock) error {
 	return h.n.verifier.RepairBlock(ctx, &h.replica.Verify, bad)
 }
 
+func (h *host) crossCheck(ctx context.Context, extents []volume.ExtentAt, resyncing uint64) (group.CrossCheck, error) {
+	return h.n.verifier.CrossCheck(ctx, &h.replica.Verify, extents, resyncing)
+}
+
 // volumeOptions returns the options for this node's replica of a volume in a pool.
 func (n *Node) volumeOptions(id volume.ID, p *pool.Pool) volume.Options {
 	return volume.Options{
@@ -124,6 +128,7 @@ func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.Stat
 	h := &host{n, r, id, space}
 	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(r.Pool), Net: n.net, Log: n.wal, Machine: sm, Host: h,
 		Slowness:           h.slowness,
+		CrossCheck:         h.crossCheck,
 		LostTail:           n.incarnations.LostTailOf(id),
 		LostTailExpired:    func() { n.incarnations.LostTailExpired(id) },
 		LostTailEnded:      func(writesLost bool) { n.incarnations.LostTailEnded(id, writesLost) },

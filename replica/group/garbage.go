@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"trinas/replica/group/internal/merge"
 	"trinas/replica/volume"
@@ -99,10 +100,12 @@ func (c *mergedVolume) Plan(task volume.GCTask, extents int, bytes uint64) (ops 
 	if bad := badBlock(err); bad != nil {
 		c.proposed.queue.Allow(0, 0) // the repair may take seconds
 		ops, err = c.planPast(bad)
+	} else if err == nil {
+		ops, err = c.withoutDisputes(ops)
 	}
 	obstacle := ""
 	switch {
-	case errors.Is(err, errBadBlock):
+	case errors.Is(err, errBadBlock), errors.Is(err, errDisputed):
 		obstacle = err.Error()
 	case errors.Is(err, ErrNotPrimary), errors.Is(err, volume.ErrUnsettled):
 		return nil, false, false
@@ -121,25 +124,63 @@ func (c *mergedVolume) Plan(task volume.GCTask, extents int, bytes uint64) (ops 
 	return ops, false, true
 }
 
-var errBadBlock = errors.New("a block is damaged on every reachable replica")
+var (
+	errBadBlock = errors.New("a block is damaged on every reachable replica")
+	errDisputed = errors.New("the reachable replicas differ in a block")
+)
+
+// withoutDisputes leaves out the steps that would replace another replica's block without a majority. If no
+// others remain, it returns the step that lets each replica move its own copy.
+func (c *mergedVolume) withoutDisputes(ops []*volume.Op) ([]*volume.Op, error) {
+	movesData := func(op *volume.Op) bool { return op.Kind != volume.FreeLayer && op.MergedBytes() > 0 }
+	var extents []volume.ExtentAt
+	for _, op := range ops {
+		if movesData(op) {
+			extents = append(extents, volume.ExtentAt{ID: op.File, Offset: op.Offset})
+		}
+	}
+	checked, err := c.compareWithPeers(c.ctx, extents, 0)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%w, and their vote has failed: %v: see trinas status", errDisputed, err)
+	case checked.Repaired:
+		return nil, nil // the next call reads the data again
+	case len(checked.Disputes) == 0:
+		return ops, nil
+	}
+	for _, d := range checked.Disputes {
+		ops = slices.DeleteFunc(ops, func(op *volume.Op) bool { return op.File == d.At.ID && op.Offset == d.At.Offset })
+	}
+	if slices.ContainsFunc(ops, movesData) {
+		return ops, nil
+	}
+	at := checked.Disputes[0].At
+	return c.planLocalMove(&volume.BadBlock{File: at.ID, Offset: at.Offset}, errDisputed)
+}
 
 // planPast repairs a block that a merge has met, or else returns the step that moves it as a bad block.
-// That waits for a member that is away, which may have the only good copy. It would lose that copy if
-// it needed a resync after the merge.
 func (c *mergedVolume) planPast(bad *volume.BadBlock) ([]*volume.Op, error) {
 	switch err := c.repairBlock(c.ctx, bad); {
 	case err == nil:
 		return nil, nil
 	case badBlock(err) == nil:
 		return nil, ErrNotPrimary
+	}
+	return c.planLocalMove(bad, errBadBlock)
+}
+
+// planLocalMove returns the step in which each replica moves its own copy of a block's extent. That waits for a
+// member that is away, which may have the deciding copy. It would lose that copy if it needed a resync after the merge.
+func (c *mergedVolume) planLocalMove(bad *volume.BadBlock, cause error) ([]*volume.Op, error) {
+	switch {
 	case !c.allUpToDate(func() bool { return true }):
-		return nil, fmt.Errorf("%w, and another one may have it: bring all replicas up to date, or replace their node", errBadBlock)
+		return nil, fmt.Errorf("%w, and another one may have it: bring all replicas up to date, or replace their node", cause)
 	case c.appliesLocalMerges == nil || !c.appliesLocalMerges():
-		return nil, fmt.Errorf("%w: upgrade all nodes of the volume", errBadBlock)
+		return nil, fmt.Errorf("%w: upgrade all nodes of the volume", cause)
 	}
 	op, err := c.Volume.MergePast(bad)
 	if op == nil {
-		return nil, cmp.Or(err, fmt.Errorf("%w: overwrite it, or delete more snapshots of its image", errBadBlock))
+		return nil, cmp.Or(err, fmt.Errorf("%w: overwrite it, or delete more snapshots of its image", cause))
 	}
 	return []*volume.Op{op}, nil
 }

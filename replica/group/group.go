@@ -93,6 +93,7 @@ type Group struct {
 	Volume                               *volume.Volume // sm if the group replicates a volume, otherwise nil
 	host                                 Host
 	knowsLocalMerges, appliesLocalMerges func() bool // may be nil
+	crossCheck                           func(context.Context, []volume.ExtentAt, uint64) (CrossCheck, error)
 
 	mu      sync.Mutex
 	inbox   []event
@@ -207,6 +208,9 @@ type Config struct {
 	// AppliesLocalMerges is the same, even if a node's settings turn local merges off. Only such a merge
 	// can move a bad block.
 	AppliesLocalMerges func() bool
+	// CrossCheck compares the leader's extents with the other replicas, before they are copied by a merge, or by the
+	// resync of a node. An error means that they seem to differ, and could not be voted on. nil: nothing is compared.
+	CrossCheck func(ctx context.Context, extents []volume.ExtentAt, resyncing uint64) (CrossCheck, error)
 	// Slowness returns the cause of Host.SlowLog for this node, or 0. For another node, it returns what its
 	// heartbeats cannot say. It must not block, and may be nil.
 	Slowness func(node uint64) lead.Reason
@@ -274,12 +278,12 @@ func Open(c Config) (*Group, error) {
 	}
 	g := &Group{
 		ID: id, Name: name, self: self, opt: opt, net: c.Net, sm: sm, wal: log, host: host, knowsLocalMerges: c.KnowsLocalMerges,
-		appliesLocalMerges: c.AppliesLocalMerges,
-		Log:                opt.Log.With("group", name),
-		outbox:             map[uint64][]transport.Message{},
-		commits:            map[uint64]*raftpb.Message{},
-		members:            memberTable{},
-		stateLoss:          stateLoss{loss: host.Loss()},
+		appliesLocalMerges: c.AppliesLocalMerges, crossCheck: c.CrossCheck,
+		Log:       opt.Log.With("group", name),
+		outbox:    map[uint64][]transport.Message{},
+		commits:   map[uint64]*raftpb.Message{},
+		members:   memberTable{},
+		stateLoss: stateLoss{loss: host.Loss()},
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries, isCommitted: g.isCommitted}
 	g.indirectWrites.due = make(chan struct{}, 1)

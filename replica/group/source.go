@@ -139,9 +139,11 @@ func (g *Group) answerChecked(ctx context.Context, from, least uint64, request, 
 	if _, err := g.beginAnswer(from, least); err != nil {
 		return nil, err
 	}
+	// A vote needs a commit, which may be waiting for this resync. So its failure stops nothing.
+	checked, _ := g.compareWithPeers(ctx, volume.RequestedExtents(request), from)
 	var unrepairable []volume.ExtentAt
 	for {
-		answer, err := g.Volume.AnswerPastBadBlocks(request, reply, unrepairable)
+		answer, err := g.Volume.AnswerPastDisputes(request, reply, unrepairable, checked.Disputes)
 		bad := badBlock(err)
 		if bad == nil {
 			return answer, err

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -147,20 +148,29 @@ func (m *mixed) damageDifferentBlocks() {
 }
 
 // divergeBusyBlock gives a block on one node other bytes with a valid checksum, while a guest writes beside it.
-// Once a verification reports no damage, another one without that guest must find none. The file is not in
-// the model, because a read could return the wrong bytes.
+// Once a verification reports no damage, another one without that guest must find none. A merge may move the block
+// first, and must not spread it. The file is not in the model, because a read could return the wrong bytes.
 func (m *mixed) divergeBusyBlock(id uint64) {
 	if m.dataNodes == 2 { // no majority could decide
 		return
 	}
 	m.awaitReplicas()
 	m.convertChecksums()
-	res, err := m.c.Do(1, m.vol, createOp(fmt.Sprint("busy", m.watch.highestIndex()), volume.RequestID{}), mostWait)
+	ctx, name := m.t.Context(), fmt.Sprint("busy", m.watch.highestIndex())
+	right := append([]byte(name), pattern(1)[len(name):]...)
+	res, err := m.c.Do(1, m.vol, createOp(name, volume.RequestID{}), mostWait)
 	f := res.Obj.After
+	merges := m.fault.oneIn("merge", 2) && m.c.Node(1).TakeSnapshot(ctx, "v", name, []string{name}) == nil
+	deleteSnapshot := func() {
+		if merges {
+			m.c.must(m.c.Node(1).DeleteSnapshot(ctx, "v", name, []string{name}))
+		}
+	}
 	if err == nil && res.Err == volume.OK {
-		res, err = m.c.Do(1, m.vol, writeOp(f, mib, pattern(1)), mostWait)
+		res, err = m.c.Do(1, m.vol, writeOp(f, mib, right), mostWait)
 	}
 	if err != nil || res.Err != volume.OK { // the quota may be exceeded
+		deleteSnapshot()
 		return
 	}
 	time.Sleep(6 * time.Second) // for a checkpoint, without which a replay repairs the block
@@ -168,7 +178,13 @@ func (m *mixed) divergeBusyBlock(id uint64) {
 	defer m.damaged.Store(false)
 	m.stop(id)
 	d, names := m.volumeFiles(id, "objects/", "sums/0")
-	names = slices.DeleteFunc(names, func(name string) bool { return path.Base(name) != fmt.Sprintf("%016x", uint64(f.File)) })
+	object := ""
+	for _, file := range names {
+		if hasAt(d.FS(), file, mib, right) {
+			object = path.Base(file)
+		}
+	}
+	names = slices.DeleteFunc(names, func(file string) bool { return path.Base(file) != object })
 	if slices.Sort(names); len(names) == 2 {
 		m.tell("%s on node %d gets another block with a valid checksum", names[0], id)
 		m.c.diverge(d.FS(), names[0], names[1], mib/blockBytes)
@@ -177,6 +193,9 @@ func (m *mixed) divergeBusyBlock(id uint64) {
 	m.awaitReplicas()
 	stopGuest := m.c.keepWriting(m.vol, f, mib/blockBytes+1, 10*time.Millisecond)
 	defer stopGuest()
+	if deleteSnapshot(); merges {
+		m.await(time.Minute, func() bool { return m.c.status(1).Volumes[0].Merges == nil })
+	}
 	m.c.wait("the repair of a busy extent", func() bool { // a quota can refuse the copy of the replaced bytes
 		st := m.verify(1, true)
 		if len(st.Findings) > st.Damaged() {
@@ -187,6 +206,9 @@ func (m *mixed) divergeBusyBlock(id uint64) {
 	stopGuest()
 	if found := m.verify(1, true).Findings; len(found) > 0 {
 		m.t.Errorf("a verification beside a guest has missed %+v", found)
+	}
+	if res, err := m.c.Do(1, m.vol, readOp(f, mib, blockBytes), mostWait); err != nil || !bytes.Equal(res.Data, right[:blockBytes]) {
+		m.t.Errorf("the wrong block of node %d has replaced the right ones: errno %d, %v", id, res.Err, err)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"trinas/replica"
@@ -24,20 +25,22 @@ import (
 // Network connects the nodes of a Cluster. Messages on one lane keep their order and are
 // delayed by 0.1 to 1 ms, unless their way is cut or the weather is bad.
 type Network struct {
-	mu      sync.Mutex
-	rand    *rand.Rand
-	ends    map[uint64]*endpoint
-	join    map[string]replica.JoinHandler // by address
-	cut     map[[2]uint64]bool             // from, to
-	hung    map[uint64]bool
-	older   map[uint64]bool // SetOlder
-	weather Weather
-	ports   ports
-	paused  map[uint64]chan struct{} // by node; closed when it continues
-	rate    int                      // bytes of entries that a node sends in a second; 0: no bound
-	busy    map[uint64]time.Time     // by node: until when it sends what it was given
-	sent    map[[2]uint64]time.Time  // from, to: when the last messages were sent
-	bursts  int
+	mu    sync.Mutex
+	rand  *rand.Rand
+	ends  map[uint64]*endpoint
+	join  map[string]replica.JoinHandler // by address
+	cut   map[[2]uint64]bool             // from, to
+	hung  map[uint64]bool
+	older map[uint64]bool // SetOlder
+
+	noCrossChecks atomic.Bool // replicas do not compare checksums for a merge or a resync, as up to release 0.7.0
+	weather       Weather
+	ports         ports
+	paused        map[uint64]chan struct{} // by node; closed when it continues
+	rate          int                      // bytes of entries that a node sends in a second; 0: no bound
+	busy          map[uint64]time.Time     // by node: until when it sends what it was given
+	sent          map[[2]uint64]time.Time  // from, to: when the last messages were sent
+	bursts        int
 
 	rateForCalls bool           // calls count against rate too
 	sentBytes    map[uint64]int // by node: of entries and calls
@@ -347,6 +350,11 @@ func refusalOfOlder(req []byte) error {
 		return errors.New("unknown part of a verification: the sender runs a newer version; upgrade this node")
 	}
 	return nil
+}
+
+// isCrossCheck reports whether a call is callSums of internal/verify.
+func isCrossCheck(req []byte) bool {
+	return req[0] == verify.CallKind && req[group.CallHeadBytes] == 11
 }
 
 // SetOlder makes a node call and answer as an older version does, or not any more.

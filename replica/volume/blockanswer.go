@@ -19,44 +19,95 @@ import (
 // AnswerCheckedBlocks appends the answer to an encoded BlockRequest to reply, with the blocks'
 // checksums. Errors as with ReadObject.
 func (v *Volume) AnswerCheckedBlocks(request, reply []byte) ([]byte, error) {
-	return v.answerBlocks(request, reply, true, nil)
+	return v.answerBlocks(request, reply, true, nil, nil)
 }
 
 // AnswerPastBadBlocks is like AnswerCheckedBlocks, but returns no BadBlock for the given extents. Their
 // failing blocks are sent as such, and then fail on the other replica too.
 func (v *Volume) AnswerPastBadBlocks(request, reply []byte, unrepairable []ExtentAt) ([]byte, error) {
-	return v.answerBlocks(request, reply, true, unrepairable)
+	return v.answerBlocks(request, reply, true, unrepairable, nil)
+}
+
+// AnswerPastDisputes is like AnswerPastBadBlocks, and gives the other replica no new copy of a disputed block.
+func (v *Volume) AnswerPastDisputes(request, reply []byte, unrepairable []ExtentAt, disputes []Dispute) ([]byte, error) {
+	return v.answerBlocks(request, reply, true, unrepairable, disputes)
 }
 
 // AnswerBlocks is AnswerCheckedBlocks for a replica up to release 0.3.0, which takes no checksums.
 func (v *Volume) AnswerBlocks(request, reply []byte) ([]byte, error) {
-	return v.answerBlocks(request, reply, false, nil)
+	return v.answerBlocks(request, reply, false, nil, nil)
 }
 
-func (v *Volume) answerBlocks(request, reply []byte, withSums bool, unrepairable []ExtentAt) ([]byte, error) {
+// requestedExtent is a part of an encoded BlockRequest.
+type requestedExtent struct {
+	at              ExtentAt
+	wanted, offered extent.Bitmap
+	hashes          []byte // of the offered blocks
+}
+
+func decodeRequest(request []byte) (key []byte, parts []requestedExtent, err error) {
 	d := wire.Decoder{Data: request}
-	key := d.Bytes(hashKeyBytes)
-	if d.Short {
-		return nil, d.Done("request for blocks")
+	if key = d.Bytes(hashKeyBytes); d.Short {
+		return nil, nil, d.Done("request for blocks")
+	}
+	for blocks := 0; d.Left() > 0; {
+		p := requestedExtent{at: ExtentAt{ObjectID(d.U64()), uint64(d.U32()) * ExtentBytes}, wanted: extent.ReadBitmap(&d), offered: extent.ReadBitmap(&d)}
+		p.hashes = d.Bytes(p.offered.Count() * hashBytes)
+		if blocks += p.wanted.Count(); d.Short || len(parts) == maxRequestExtents || blocks > extent.Blocks {
+			return nil, nil, errors.New("a request for blocks is cut short, or asks for too many")
+		}
+		parts = append(parts, p)
+	}
+	return key, parts, nil
+}
+
+// hashOf returns the hash of block n, or nil if that is not offered.
+func (p *requestedExtent) hashOf(n uint) []byte {
+	if !p.offered.Has(n) {
+		return nil
+	}
+	before := p.offered
+	before.Assign(n, extent.Blocks, false)
+	return p.hashes[before.Count()*hashBytes:][:hashBytes]
+}
+
+// RequestedExtents returns the extents of which an encoded BlockRequest wants data. A malformed one has none.
+func RequestedExtents(request []byte) (extents []ExtentAt) {
+	_, parts, _ := decodeRequest(request)
+	for _, p := range parts {
+		if p.wanted.Count() > 0 {
+			extents = append(extents, p.at)
+		}
+	}
+	return extents
+}
+
+func (v *Volume) answerBlocks(request, reply []byte, withSums bool, unrepairable []ExtentAt, disputes []Dispute) ([]byte, error) {
+	key, parts, err := decodeRequest(request)
+	if err != nil {
+		return nil, err
 	}
 	hash := newBlockHash(key)
 	buf := directBuffers.Get().(*[]byte)
 	defer directBuffers.Put(buf)
 	var sum []byte
-	for extents, blocks := 1, 0; d.Left() > 0; extents++ {
-		id, num := ObjectID(d.U64()), d.U32()
-		wanted, offered := extent.ReadBitmap(&d), extent.ReadBitmap(&d)
-		hashes := d.Bytes(offered.Count() * hashBytes)
-		if blocks += wanted.Count(); d.Short || extents > maxRequestExtents || blocks > extent.Blocks {
-			return nil, errors.New("a request for blocks is cut short, or asks for too many")
+	for _, p := range parts {
+		receiverHas := func(n uint, block []byte) bool {
+			sum = hash(sum[:0], block)
+			return bytes.Equal(sum, p.hashOf(n))
 		}
-		c, err := v.readForPeer(id, num, wanted, *buf, slices.Contains(unrepairable, ExtentAt{id, uint64(num) * ExtentBytes}))
+		wanted, sent := p.wanted, p.wanted
+		c, err := v.readForPeer(p.at.ID, p.at.number(), wanted, *buf, slices.Contains(unrepairable, p.at))
 		if err != nil {
 			return nil, err
 		}
-		sent := wanted
-		for n := offered.Seek(0, true); n < extent.Blocks; n, hashes = offered.Seek(n+1, true), hashes[hashBytes:] {
-			if sum = hash(sum[:0], object.BlockOf(*buf, n)); bytes.Equal(sum, hashes[:hashBytes]) {
+		for _, d := range disputes {
+			if d.At == p.at && wanted.Has(d.Block) {
+				d.withhold(*buf, &c, receiverHas)
+			}
+		}
+		for n := p.offered.Seek(0, true); n < extent.Blocks; n = p.offered.Seek(n+1, true) {
+			if receiverHas(n, object.BlockOf(*buf, n)) {
 				sent.Assign(n, n+1, false)
 			}
 		}

@@ -175,11 +175,13 @@ func (v *Volume) moveDown(index uint64, up *layer, op *Op, r *Result) error {
 		r.Err = ENOTSYNC
 		return nil
 	}
-	store := v.writeDown
+	var err error
 	if op.Kind == LocalMerge {
-		store = v.copyDown
+		err = v.copyDown(up, full, payload)
+	} else if payload, err = v.withOwnBlocks(up.id, &e, payload); err == nil {
+		err = v.writeDown(up, full, payload)
 	}
-	if err := store(up, full, payload); err != nil {
+	if err != nil {
 		return err
 	}
 	for i, s := range holes {

@@ -30,6 +30,7 @@ const (
 	callPartly  = 8  // file 8, offset 8, index 8, rewrite 1, unknown 32, the extent -> settled 1; see volume.RepairPartly
 	callAsOf    = 9  // file 8, offset 8 -> the extent, index 8; see volume.ReadExtentAsOf
 	callScan    = 10 // index 8, each: file 8, offset 8 -> each: version 8, digest 8, flags 1; see volume.Scan
+	callSums    = 11 // index 8, checksums -> each: agreement 1; see volume.CompareChecksums
 )
 
 const callHeadBytes = group.CallHeadBytes + 1
@@ -75,6 +76,8 @@ func (vf *Verifier) Answer(ctx context.Context, req, reply []byte) ([]byte, erro
 		return reply, vf.Request(ctx, g, r)
 	case what == callScan:
 		return vf.answerScan(ctx, g, body, reply)
+	case what == callSums && len(body) >= 8:
+		return g.answerSums(ctx, word(body), body[8:], reply)
 	case what == callTable:
 		return reply, g.RenewTable(ctx)
 	case what == callConfirm && len(body) == 24:

@@ -62,6 +62,8 @@ func (vf *Verifier) startIfDue(ctx context.Context, g *Replica, poolIsBusy bool)
 		return false
 	case last != nil && last.State == Running:
 		vf.start(vf.newPass(g, v, last.clone()))
+	case !poolIsBusy && g.Merges() == nil && g.disputed.takeUnverified(): // a merge could move the extent past it
+		vf.start(vf.newPass(g, v, newProgress(g, last, vf.Repair)))
 	case poolIsBusy || due == 0:
 		return false
 	case time.Now().UnixNano() >= due:

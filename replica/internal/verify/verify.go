@@ -87,8 +87,9 @@ type Replica struct {
 	awaitingDisk  alonePeriod             // with one whose disk gives no answer
 	refused       atomic.Pointer[refusal] // the latest
 	repairs       repairQueue
+	disputed      disputedExtents
 	control       turn // is taken to start or stop a verification
-	repairTurn    turn // is taken while repairFor runs
+	repairTurn    turn // is taken while repairFor or arbitrate runs
 }
 
 func (vf *Verifier) names(nodes []uint64) []string {

@@ -20,6 +20,7 @@ import (
 //     other's data. Releases up to 0.3.0 gave valid checksums to the zeros of a lost file.
 //  4. More than half of the remaining votes decide. One copy that passes is enough. Copies without a
 //     checksum must confirm each other, or be all that is left of the volume.
+//  5. If a resync has found the block disputed, one copy is not enough while a replica is missing.
 
 const (
 	extentBlocks = volume.ExtentBytes / disk.BlockBytes
@@ -94,6 +95,10 @@ func voteOnBlock(copies []*extentCopy, n int, complete bool) []byte {
 			return outranked && !bytes.Equal(c.block(n), other.block(n)) || c.isErasedFrom(other, n)
 		})
 	})
+	isWithheld := func(c *extentCopy) bool { return c.data != nil && c.state(n) == failing && volume.IsWithheld(c.block(n)) }
+	if len(voters) == 1 && !complete && slices.ContainsFunc(copies, isWithheld) {
+		return nil
+	}
 	for _, c := range voters {
 		same := filter(voters, func(other *extentCopy) bool { return bytes.Equal(c.block(n), other.block(n)) })
 		if 2*len(same) <= len(voters) {

@@ -22,8 +22,8 @@ type CopyRange struct {
 
 // Copy copies a range. buf is memory for its blocks.
 //
-// A block of the source must match both its checksum in r and its own. Otherwise the target's block fails
-// its checksum afterwards, and is recorded. The exception is a target that a replay finds copied already.
+// A block of the source must match its own checksum, or without one that in r. Otherwise the target's block
+// fails its checksum afterwards, and is recorded. The exception is a target that a replay finds copied already.
 func (s *Store) Copy(r CopyRange, buf []byte) error {
 	off, num, first := int64(r.Offset), uint32(r.Offset/extent.Bytes), uint(r.Offset%extent.Bytes/disk.BlockBytes)
 	buf = buf[:len(r.Sums)*disk.BlockBytes]
@@ -62,13 +62,15 @@ func (s *Store) readSource(r CopyRange, buf []byte) (sums [extent.Blocks]uint32,
 	if _, _, err = s.ReadAt(r.From, buf, int64(r.Offset), false, nil); err != nil {
 		return sums, failing, err
 	}
-	if sums, err = s.sumsOf(r.From, uint32(r.Offset/extent.Bytes)); err != nil {
+	if sums, err = s.SumsOf(r.From, uint32(r.Offset/extent.Bytes)); err != nil {
 		return sums, failing, err
 	}
 	for i, others := range r.Sums {
 		n, block := uint(r.Offset%extent.Bytes/disk.BlockBytes)+uint(i), BlockOf(buf, uint(i))
 		switch {
 		case sums[n] != 0 && !Matches(block, sums[n]):
+		case sums[n] != 0 && !r.MayBeFreed: // if the other replica differs, that may be the wrong one
+			continue
 		case others != CRCOf(block) && others != XXH3Of(block):
 			sums[n] = others
 		case r.MayBeFreed && IsZero(block):
@@ -81,8 +83,8 @@ func (s *Store) readSource(r CopyRange, buf []byte) (sums [extent.Blocks]uint32,
 	return sums, failing, nil
 }
 
-// sumsOf returns the checksums of an extent. A missing object has none.
-func (s *Store) sumsOf(id ID, num uint32) (sums [extent.Blocks]uint32, err error) {
+// SumsOf returns the checksums of an extent. A missing object has none.
+func (s *Store) SumsOf(id ID, num uint32) (sums [extent.Blocks]uint32, err error) {
 	o, err := s.Acquire(id, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return sums, nil

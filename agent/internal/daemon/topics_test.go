@@ -26,7 +26,8 @@ func TestTopics_BeforeStart(t *testing.T) {
 	noNode := replica.ErrNoIdentity.Error()
 	want := map[string]string{
 		"active-images": noNode, "image-users": noNode, "measure-links": noNode, "mirror": noNode, "rebuild": noNode, "shutdown": noNode, "space": noNode,
-		"alert-check": alertsStarting, "alert-exchange": alertsStarting, "alert-test": alertsStarting,
+		"running-guests": noNode,
+		"alert-check":    alertsStarting, "alert-exchange": alertsStarting, "alert-test": alertsStarting,
 		"drill": "the agent is starting or stopping", "events": "null", "top": "{}", "report": "its files",
 	}
 	got := map[string]string{}

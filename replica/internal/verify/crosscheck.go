@@ -49,23 +49,21 @@ func (vf *Verifier) extentsInDoubt(ctx context.Context, g *Replica, extents []vo
 	if resyncing != 0 {
 		timeout = readRepairTimeout
 	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	g.TellCommits()
 	answers := make(chan []byte, len(peers))
 	for _, id := range peers {
-		vf.Host.Go(func() {
+		asking.Go(func() {
 			answer, _ := vf.Net.Call(ctx, id, binary.LittleEndian.AppendUint64(newCall(g.ID, callSums), index), list)
 			answers <- answer
 		})
 	}
 	needed, agreeing, doubted := len(st.DataNodes())/2, make([]int, len(extents)), make([]bool, len(extents))
 	for left := len(peers); left > 0 && slices.Min(agreeing) < needed; left-- {
-		var answer []byte
-		select {
-		case answer = <-answers:
-		case <-ctx.Done():
-		}
+		answer := <-answers
 		for i := range min(len(answer), len(extents)) {
 			switch volume.Agreement(answer[i]) {
 			case volume.Agrees:

@@ -95,7 +95,9 @@ func voteOnBlock(copies []*extentCopy, n int, complete bool) []byte {
 			return outranked && !bytes.Equal(c.block(n), other.block(n)) || c.isErasedFrom(other, n)
 		})
 	})
-	isWithheld := func(c *extentCopy) bool { return c.data != nil && c.state(n) == failing && volume.IsWithheld(c.block(n)) }
+	isWithheld := func(c *extentCopy) bool {
+		return c.data != nil && c.state(n) == failing && volume.IsWithheld(c.block(n))
+	}
 	if len(voters) == 1 && !complete && slices.ContainsFunc(copies, isWithheld) {
 		return nil
 	}

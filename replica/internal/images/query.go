@@ -13,6 +13,7 @@ import (
 	"trinas/replica/internal/call"
 	"trinas/replica/internal/catalog"
 	"trinas/replica/internal/env"
+	"trinas/replica/internal/local"
 	"trinas/replica/internal/remote"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -29,10 +30,7 @@ func askReplica[Q, A any](ctx context.Context, im *Service, v *cluster.Volume, k
 		return out, env.ErrWitness
 	}
 	if g := im.Replicas.OfVolume(v.ID); g != nil {
-		if err := g.CatchUp(ctx); err != nil {
-			return out, err
-		}
-		return query(g.Volume, q), nil
+		return queryCurrent(ctx, im, g, kind, query, q)
 	}
 	body, err := json.Marshal(q)
 	if err != nil {
@@ -62,6 +60,32 @@ func askReplica[Q, A any](ctx context.Context, im *Service, v *cluster.Volume, k
 	}
 }
 
+// queryCurrent runs query on a local replica that has caught up. One on a full disk never does, so after a second
+// the primary is asked instead.
+func queryCurrent[Q, A any](ctx context.Context, im *Service, g *local.Replica, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
+	body, err := json.Marshal(q)
+	if err != nil {
+		return out, err
+	}
+	for wait := time.Second; ; wait *= 2 {
+		limited, cancel := context.WithTimeout(ctx, wait)
+		err := g.CatchUp(limited)
+		isBehind := limited.Err() != nil && ctx.Err() == nil
+		if cancel(); err == nil {
+			return query(g.Volume, q), nil
+		} else if !isBehind {
+			return out, err
+		}
+		if v := g.View(); v.Leader != 0 && v.Leader != im.Self {
+			leading, cancel := v.Within(ctx)
+			raw, err := im.Net.Call(leading, v.Leader, binary.LittleEndian.AppendUint64([]byte{kind}, g.ID), body)
+			if cancel(); err == nil && json.Unmarshal(raw, &out) == nil {
+				return out, nil
+			}
+		}
+	}
+}
+
 // askVolume is askReplica for a volume's ID.
 func askVolume[Q, A any](ctx context.Context, im *Service, id volume.ID, kind byte, query func(*volume.Volume, Q) A, q Q) (out A, err error) {
 	s := im.Cluster.State()
@@ -85,10 +109,11 @@ func answerQuery[Q, A any](ctx context.Context, im *Service, query func(*volume.
 	if err := json.Unmarshal(req[9:], &q); err != nil {
 		return nil, err
 	}
-	if err := g.CatchUp(ctx); err != nil {
+	answer, err := queryCurrent(ctx, im, g, req[0], query, q)
+	if err != nil {
 		return nil, err
 	}
-	raw, err := json.Marshal(query(g.Volume, q))
+	raw, err := json.Marshal(answer)
 	return append(reply, raw...), err
 }
 

@@ -19,7 +19,7 @@ import (
 const WriteBackPrefix = "writeback:"
 
 // CachedName returns a new name for an export behind a write cache. A client uses it for one block device. Only that
-// device finds the cache again, so a disk that is attached anew never gets the writes of an earlier one.
+// device finds the cache, so a disk that is attached again never gets the writes of an earlier one.
 func CachedName(export string) string { return WriteBackPrefix + rand.Text() + ":" + export }
 
 // cachePrefix matches what asks for a cache in a name. The token is missing if release 0.7.0 has started the guest.

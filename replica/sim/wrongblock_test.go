@@ -128,7 +128,9 @@ func (r *wrongBlockRun) settle() {
 	time.Sleep(3 * time.Second)
 	r.wait("all replicas", func() bool {
 		v := r.status(r.primary).Volumes[0]
-		isBehind := func(s replica.ReplicaStatus) bool { return s.State != replica.UpToDate && slices.Contains(v.DataNodes(), s.Node) }
+		isBehind := func(s replica.ReplicaStatus) bool {
+			return s.State != replica.UpToDate && slices.Contains(v.DataNodes(), s.Node)
+		}
 		return len(v.DataNodes()) == int(r.dataNodes) && !slices.ContainsFunc(v.Replicas, isBehind)
 	})
 	r.gather()

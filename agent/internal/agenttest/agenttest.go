@@ -56,22 +56,33 @@ func Config(t *testing.T) config.Config {
 var portsTried atomic.Int32
 
 // FreeAddress returns a loopback address that stays free until an agent listens on it, and while
-// that agent restarts. Each port is returned once and lies below the kernel's ephemeral range. Each
-// process starts at a different port.
+// that agent restarts. Its port lies below the kernel's ephemeral range.
 func FreeAddress(t *testing.T) string {
 	t.Helper()
 	const first, ports = 20000, 12000
 	var err error
 	for range ports {
-		var l net.Listener
-		port := first + (os.Getpid()*1009+int(portsTried.Add(1)))%ports
-		if l, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
-			l.Close()
-			return l.Addr().String()
+		address := fmt.Sprintf("127.0.0.1:%d", first+(os.Getpid()*1009+int(portsTried.Add(1)))%ports)
+		if err = reserve(t, address); err == nil {
+			return address
 		}
 	}
 	t.Fatal(err)
 	return ""
+}
+
+// reserve keeps the tests of all processes off an unused address until the test ends. The lock is an abstract socket.
+func reserve(t *testing.T, address string) error {
+	lock, err := net.Listen("unix", "@trinas-test-"+address)
+	if err != nil {
+		return err
+	}
+	t.Cleanup(func() { lock.Close() })
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	return l.Close()
 }
 
 // Start runs an agent until stop is called or the test ends. stop returns the result of run.

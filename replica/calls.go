@@ -36,6 +36,8 @@ func (n *Node) Call(ctx context.Context, from uint64, req, reply []byte) ([]byte
 		return n.addresses.Answer(from, req, reply)
 	case call.Status:
 		return n.answerStatus(from, reply)
+	case call.MayFree:
+		return n.expiry.AnswerMayFree(req, reply)
 	case call.ProbeDisks:
 		n.pools.ProbeDisks(ctx)
 		return reply, nil

@@ -31,7 +31,7 @@ func (n *Node) ownConditions() (all []condition) {
 			"the disk of the log on " + name + " is slow", "check the disk under its data directory (trinas load, smartctl)"})
 	}
 	if lack := n.dataDirSpace().Shortage(); lack != "" {
-		all = append(all, condition{status.NodeFull, lack, name + " accepts no new data: " + lack, "free space on that node"})
+		all = append(all, condition{status.NodeFull, lack, name + " accepts no new data: " + lack, status.NextFreeInPool})
 	}
 	if n.IsWitness() {
 		if err := n.witness.Failure(); err != nil {

@@ -65,7 +65,7 @@ func (h *host) WinsSplit(node uint64) bool             { return h.n.links.SplitW
 
 func (h *host) KeepsTrash() bool               { return h.n.TrashTime(volume.ID(h.id)) > 0 }
 func (h *host) TrashPath(op *volume.Op) string { return expiry.TrashPath(h.replica.Volume, op) }
-func (h *host) MayRelease() bool               { return h.n.expiry.MayRelease(h.replica) }
+func (h *host) MayRelease() bool               { return h.n.expiry.MayFreeQuota(h.replica) }
 
 // slowness is group.Config.Slowness.
 func (h *host) slowness(node uint64) lead.Reason {
@@ -129,6 +129,7 @@ func (n *Node) openGroup(r *local.Replica, id uint64, name string, sm group.Stat
 	return group.Open(group.Config{ID: id, Name: name, Self: n.id, Options: n.groupOptions(r.Pool), Net: n.net, Log: n.wal, Machine: sm, Host: h,
 		Slowness:           h.slowness,
 		CrossCheck:         h.crossCheck,
+		MayFree:            func(node uint64) bool { return n.expiry.MayFreePool(r, node) },
 		LostTail:           n.incarnations.LostTailOf(id),
 		LostTailExpired:    func() { n.incarnations.LostTailExpired(id) },
 		LostTailEnded:      func(writesLost bool) { n.incarnations.LostTailEnded(id, writesLost) },

@@ -29,7 +29,7 @@ func (n *Node) startMaintenance() {
 		n.supervisor.WriteBack()
 		n.supervisor.ChooseChecksums(ctx)
 		n.expiry.Step(ctx)
-		n.supervisor.CollectGarbage(ctx, n.expiry.DeletedRecently)
+		n.supervisor.CollectGarbage(ctx)
 	})
 	n.pools.Every(env.MaintainEvery, n.supervisor.Tidy)
 	n.env.Every(time.Second, n.supervisor.MoveBetweenPools)

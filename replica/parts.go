@@ -141,7 +141,8 @@ func (n *Node) createVolumeParts() {
 	n.requests = &request.Tracker{Env: n.env, Cluster: n.cluster, Status: n.Status, Serves: n.service.Serves}
 	n.images = images.New(images.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		Do: n.Do, UnfitFor: n.unfitFor, UnlessCutOff: n.UnlessCutOff})
-	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images, ChangeSetting: n.ChangeSetting})
+	n.expiry = expiry.New(expiry.Config{Env: n.env, Cluster: n.cluster, Replicas: n.replicas, Images: n.images,
+		Space: n.space, Peers: n.peers, Net: n.net, ChangeSetting: n.ChangeSetting})
 	n.placement = placement.New(placement.Config{Env: n.env, Cluster: n.cluster, Peers: n.peers, Replicas: n.replicas, Net: n.net,
 		Supervisor: n.supervisor, ReplaceAfter: n.opt.ReplaceAfter, ReserveBytes: n.opt.ReserveBytes,
 		Status: n.status, Health: n.healthOf, LoadScore: n.loadScore, Pools: n.Pools})

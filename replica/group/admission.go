@@ -44,7 +44,7 @@ func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int) (admit
 		case g.view.Load() != v || g.ctx.Err() != nil:
 		case op.Kind == volume.Deallocate && g.Volume.PendingPunchBytes(op.File, op.Gen) > pendingPunchLimit:
 			return admit.Discards
-		case !g.space.hasSpaceFor(op) && g.space.expectsSpace(&spaceUntil):
+		case g.space.mustWait(op, &spaceUntil):
 			return admit.Space
 		}
 		return admit.Admitted

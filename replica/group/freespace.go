@@ -62,3 +62,8 @@ func (g *Group) Headroom() Headroom {
 	return Headroom{PresentBytes: int64(g.space.majorityDataBytes.Load()) - reserve,
 		CompleteBytes: int64(g.space.completeDataBytes.Load()) - reserve, Node: g.space.limitingNode.Load()}
 }
+
+// IsShortOfSpace reports whether a volume is at its quota, or the pool of one of its voters is full. It is valid on the leader.
+func (g *Group) IsShortOfSpace() bool {
+	return g.Volume != nil && (g.space.isAtQuota() || len(g.space.fullMembers()) > 0)
+}

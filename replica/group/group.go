@@ -208,6 +208,9 @@ type Config struct {
 	// AppliesLocalMerges is the same, even if a node's settings turn local merges off. Only such a merge
 	// can move a bad block.
 	AppliesLocalMerges func() bool
+	// MayFree reports whether a member whose pool is full is about to free space there. It must not block. nil:
+	// Host.MayRelease answers for all members, and not only for the quota.
+	MayFree func(node uint64) bool
 	// CrossCheck compares the leader's extents with the other replicas, before they are copied by a merge, or by the
 	// resync of a node. An error means that they seem to differ, and could not be voted on. nil: nothing is compared.
 	CrossCheck func(ctx context.Context, extents []volume.ExtentAt, resyncing uint64) (CrossCheck, error)
@@ -411,6 +414,9 @@ func (g *Group) createRules(c Config) {
 	g.space = spaceRules{self: g.self, reserveBytes: opt.ReserveBytes, inFlightBytes: opt.inFlightBytes(), clock: opt.Clock,
 		logIsFull: g.wal.Cramped, host: g.host, net: g.net, volume: g.Volume, lease: &g.lease,
 		reported: map[uint64]FreeSpace{}, lastReported: map[uint64]FreeSpace{}}
+	if g.space.mayFree = c.MayFree; c.MayFree == nil {
+		g.space.mayFree = func(uint64) bool { return g.host.MayRelease() }
+	}
 	g.entryFilter = entryFilter{space: &g.space, applied: &g.applied, freeAheadSoon: g.freeAheadSoon}
 	g.pacer.queue = g.proposed.queue
 	g.pacer.reset(0, opt)

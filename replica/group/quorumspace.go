@@ -2,6 +2,7 @@ package group
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/quorum"
@@ -99,10 +100,27 @@ func (s *spaceRules) update() {
 			all |= lack
 		}
 	}
+	s.listFullMembers(own)
 	s.majority.Store(uint64(all))
 	s.majorityMayFit.Store(s.mayHaveAmpleMajority(own))
 	if (all|own)&NoWrites == 0 && !s.mayPass() {
 		s.shortSince.Store(0)
+	}
+}
+
+func (s *spaceRules) listFullMembers(own FreeSpace) {
+	var full []fullMember
+	for node := range s.lease.voters.IDs() {
+		r := s.reported[node]
+		if node == s.self {
+			r = own
+		}
+		if r != 0 && s.isFull(r.Bytes()) {
+			full = append(full, fullMember{node, !s.isShort(r)})
+		}
+	}
+	if s.full.Store(&full); !slices.ContainsFunc(full, func(m fullMember) bool { return m.takesEntries }) {
+		s.sparingSince.Store(0)
 	}
 }
 

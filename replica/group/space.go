@@ -2,6 +2,7 @@ package group
 
 import (
 	"cmp"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ type spaceRules struct {
 	inFlightBytes int64
 	clock         func() time.Duration
 	logIsFull     func() bool
+	mayFree       func(node uint64) bool
 	host          Host
 	net           Network
 	volume        *volume.Volume
@@ -37,6 +39,15 @@ type spaceRules struct {
 	majorityMayFit    atomic.Bool   // see mayHaveAmpleMajority
 	// shortSince is when an operation first met a shortage that writePatience bounds, or 0.
 	shortSince atomic.Int64
+	// full lists the voters whose pools are down to their reserve. sparingSince is when an operation first
+	// waited for one of those although a majority had space, or 0.
+	full         atomic.Pointer[[]fullMember]
+	sparingSince atomic.Int64
+}
+
+type fullMember struct {
+	node         uint64
+	takesEntries bool
 }
 
 // measured returns this node's free space as of its last measurement.
@@ -115,6 +126,8 @@ const (
 	writePatience = 5 * time.Second
 	// releasePatience bounds how long one operation waits for the trash and restore points to give way.
 	releasePatience = time.Minute
+	// sparingLimit bounds the wait for a member that a majority does not need. It is below the guests' usual timeout.
+	sparingLimit = 25 * time.Second
 )
 
 // expectsSpace reports whether an operation that lacks space should wait. until is 0 at the first call
@@ -128,7 +141,52 @@ func (s *spaceRules) expectsSpace(until *time.Duration) bool {
 		}
 	}
 	*until = cmp.Or(*until, now+releasePatience)
-	return now < *until && s.spareOf(s.majorityDataBytes.Load()) <= largestWriteBytes && s.host.MayRelease()
+	switch {
+	case now >= *until:
+		return false
+	case s.isAtQuota():
+		return s.host.MayRelease()
+	}
+	return s.isFull(s.majorityDataBytes.Load()) && slices.ContainsFunc(s.fullMembers(), func(m fullMember) bool { return s.mayFree(m.node) })
+}
+
+// sparesMember reports whether op should wait, because it would push a replica out of a pool in which space is being freed.
+func (s *spaceRules) sparesMember(op *volume.Op) bool {
+	full := s.fullMembers()
+	if len(full) == 0 {
+		return false
+	}
+	if bytes, _ := s.volume.SpaceNeeded(op); bytes == 0 {
+		return false
+	}
+	now := max(s.clock(), 1)
+	s.sparingSince.CompareAndSwap(0, int64(now))
+	return now-time.Duration(s.sparingSince.Load()) < sparingLimit &&
+		slices.ContainsFunc(full, func(m fullMember) bool { return m.takesEntries && s.mayFree(m.node) })
+}
+
+// mustWait reports whether op has to wait for space. until is as for expectsSpace.
+func (s *spaceRules) mustWait(op *volume.Op, until *time.Duration) bool {
+	if s.hasSpaceFor(op) {
+		return s.sparesMember(op)
+	}
+	return s.expectsSpace(until)
+}
+
+func (s *spaceRules) isFull(freeBytes uint64) bool {
+	return freeBytes <= s.reserveBytes+largestWriteBytes
+}
+
+func (s *spaceRules) isAtQuota() bool {
+	quota := s.host.Quota()
+	return quota > 0 && beyond(quota, s.volume.UsedBytes()) <= largestWriteBytes
+}
+
+func (s *spaceRules) fullMembers() []fullMember {
+	if full := s.full.Load(); full != nil {
+		return *full
+	}
+	return nil
 }
 
 // mayPass reports whether there is a shortage that a handover or the return of a member may end.
@@ -139,11 +197,9 @@ func (s *spaceRules) mayPass() bool {
 // largestWriteBytes is the most space that one write can take.
 const largestWriteBytes = volume.MaxIOBytes + 2*blockBytes
 
-func (s *spaceRules) spareBytes() uint64 { return s.spareOf(s.completeDataBytes.Load()) }
-
-// spareOf returns how much of the data disks' free space the volume may use.
-func (s *spaceRules) spareOf(freeBytes uint64) uint64 {
-	spare := beyond(freeBytes, s.reserveBytes)
+// spareBytes returns how much of the data disks' free space the volume may use.
+func (s *spaceRules) spareBytes() uint64 {
+	spare := beyond(s.completeDataBytes.Load(), s.reserveBytes)
 	if quota := s.host.Quota(); quota > 0 {
 		return min(spare, beyond(quota, s.volume.UsedBytes()))
 	}

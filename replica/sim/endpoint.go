@@ -307,7 +307,7 @@ func (e *endpoint) Call(ctx context.Context, to uint64, parts ...[]byte) ([]byte
 		defer cancel()
 		defer context.AfterFunc(ctx, cancel)()
 		b, err := []byte(nil), refusalOfOlder(req)
-		if older := e.net.isOlder(to) || e.net.isOlder(e.self) || e.net.noCrossChecks.Load() && isCrossCheck(req); !older || err == nil {
+		if older := e.net.isOlder(to) || e.net.isOlder(e.self) || e.net.lacksCallsOf080.Load() && isCallOf080(req); !older || err == nil {
 			verifying.Store(req[0] == verify.CallKind || req[0] == call.ProbeDisks)
 			b, err = target.handler.Call(callCtx, e.self, req, nil)
 			verifying.Store(false)

@@ -109,3 +109,23 @@ func TestLastResort_PauseCoversAllVolumes(t *testing.T) {
 		g.expect()
 	})
 }
+
+// Goal: during an upgrade, the trash gives way for a full secondary that frees no space for itself.
+func TestLastResort_OlderSecondary(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		// The secondary's own reserve is smaller, so it sees no shortage.
+		reserves := []uint64{32 * mib, 8 * mib, 8 * mib}
+		c := New(t, 10101, 2, largeEntries, func(o *replica.Options) { o.LogBytes, o.ReserveBytes, reserves = 16*mib, reserves[0], reserves[1:] })
+		c.addWitness(0)
+		c.Net.lacksCallsOf080.Store(true)
+		g := c.guestDir("v")
+		g.trashed("0.raw", 16*mib)
+		g.trashed("1.raw", 16*mib)
+		c.must(c.Node(1).ChoosePrimary(t.Context(), "v", "node1"))
+		c.LimitFreeSpace(2, 36*mib)
+		time.Sleep(time.Minute)
+		g.expectWrite("a", 12*mib, volume.OK)
+		g.expect("1.raw trash")
+	})
+}

@@ -18,6 +18,7 @@ import (
 
 	"trinas/replica"
 	"trinas/replica/group"
+	"trinas/replica/internal/call"
 	"trinas/replica/internal/verify"
 	"trinas/replica/transport"
 )
@@ -33,14 +34,14 @@ type Network struct {
 	hung  map[uint64]bool
 	older map[uint64]bool // SetOlder
 
-	noCrossChecks atomic.Bool // replicas do not compare checksums for a merge or a resync, as up to release 0.7.0
-	weather       Weather
-	ports         ports
-	paused        map[uint64]chan struct{} // by node; closed when it continues
-	rate          int                      // bytes of entries that a node sends in a second; 0: no bound
-	busy          map[uint64]time.Time     // by node: until when it sends what it was given
-	sent          map[[2]uint64]time.Time  // from, to: when the last messages were sent
-	bursts        int
+	lacksCallsOf080 atomic.Bool // all nodes refuse those, as release 0.7.0 does
+	weather         Weather
+	ports           ports
+	paused          map[uint64]chan struct{} // by node; closed when it continues
+	rate            int                      // bytes of entries that a node sends in a second; 0: no bound
+	busy            map[uint64]time.Time     // by node: until when it sends what it was given
+	sent            map[[2]uint64]time.Time  // from, to: when the last messages were sent
+	bursts          int
 
 	rateForCalls bool           // calls count against rate too
 	sentBytes    map[uint64]int // by node: of entries and calls
@@ -352,9 +353,10 @@ func refusalOfOlder(req []byte) error {
 	return nil
 }
 
-// isCrossCheck reports whether a call is callSums of internal/verify.
-func isCrossCheck(req []byte) bool {
-	return req[0] == verify.CallKind && req[group.CallHeadBytes] == 11
+// isCallOf080 reports whether a call is new in release 0.8.0.
+func isCallOf080(req []byte) bool {
+	const callSums = 11 // internal/verify/calls.go
+	return req[0] == call.MayFree || req[0] == verify.CallKind && req[group.CallHeadBytes] == callSums
 }
 
 // SetOlder makes a node call and answer as an older version does, or not any more.

@@ -91,7 +91,7 @@ func newWrongBlockRun(t *testing.T, c wrongBlockCase, seed uint64) *wrongBlockRu
 	r.must(err)
 	r.badBytes = stored[mib:][:blockBytes]
 	r.Start(r.wrongNode)
-	r.Net.noCrossChecks.Store(c.older)
+	r.Net.lacksCallsOf080.Store(c.older)
 	r.settle()
 	return r
 }

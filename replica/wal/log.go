@@ -283,6 +283,16 @@ func (l *Log) Bytes() int64 {
 	return n
 }
 
+// DiskBytes returns the size of all segments, including those that are kept for reuse.
+func (l *Log) DiskBytes() (n int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range l.segments {
+		n += s.size
+	}
+	return n
+}
+
 // oldestWithin returns the oldest segment such that the segments from it to the tail take at most n
 // bytes. It returns the tail if that alone is larger.
 func (l *Log) oldestWithin(n int64) uint32 {

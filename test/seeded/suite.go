@@ -31,7 +31,7 @@ func simulations() []string {
 	return []string{
 		"TestMixed", "TestSim", "TestSim_Witness", "TestSim_Guests", "TestSim_Snapshots", "TestSim_NearReads", "TestSim_Fence",
 		"TestSurvive_Seeds", "TestSnapshotAcross_UnderFaults", "TestPoints_UnderFaults", "TestMirror_UnderFaults",
-		"TestSpreadPoints_UnderFaults", "TestSpreadCopies_UnderFaults", "TestSim_Starts", "TestSim_WrongBlock",
+		"TestSpreadPoints_UnderFaults", "TestSpreadCopies_UnderFaults", "TestSim_Starts", "TestSim_WrongBlock", "TestSim_Space",
 	}
 }
 

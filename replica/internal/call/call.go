@@ -31,6 +31,7 @@ const (
 	Hold        = 25              // images
 	ProbeDisks  = 26              // replica/health_oktostop.go
 	Shutdown    = 27              // replica/health_shutdown.go
+	MayFree     = 32              // expiry
 )
 
 // IsRemote reports whether err is the other node's reply to a call, and not a network failure.

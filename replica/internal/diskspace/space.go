@@ -26,6 +26,8 @@ type measurement struct {
 	free          group.FreeSpace
 	data          disk.Space
 	overflowBytes uint64 // size of the changes that wait in memory
+	replicaBytes  uint64 // what the replicas use
+	segmentBytes  int64  // what the log uses in this pool
 }
 
 // reserveFiles is the number of inodes kept in reserve, capped at a 16th of all inodes.
@@ -38,15 +40,21 @@ func (p *Space) Measure() {
 	if err != nil {
 		return
 	}
-	s := &measurement{data: m.spaceOf(dir, p.measured.Load().data)}
+	s := &measurement{}
+	// The use is read first, so that a write in between does not count as both used and free.
+	for g := range m.Replicas.In(p.pool) {
+		if g.Volume != nil {
+			s.overflowBytes += uint64(g.Volume.Overflow())
+			s.replicaBytes += g.Volume.UsedBytes() + g.Volume.RetainedBytes()
+		}
+	}
+	s.data = m.spaceOf(dir, p.measured.Load().data)
 	if p.pool.IsDefault() {
 		m.measureShared(s.data)
 	}
 	s.shared = *m.measured.Load()
-	for g := range m.Replicas.In(p.pool) {
-		if g.Volume != nil {
-			s.overflowBytes += uint64(g.Volume.Overflow())
-		}
+	if p.pool.IsDefault() && m.WAL != nil && !s.separateLog {
+		s.segmentBytes = m.WAL.DiskBytes()
 	}
 	s.free = group.FreeSpace(s.data.FreeBytes)&^group.FreeSpaceFlags | group.HoldsBack
 	if s.logFull || s.overflowBytes > 0 || s.data.CopyOnWrite && s.data.FreeBytes < m.ReserveBytes/2 {
@@ -81,4 +89,11 @@ func (p *Space) FreeBytes() uint64 {
 func (p *Space) AboveReserve() uint64 {
 	free := p.FreeBytes()
 	return free - min(free, p.m.ReserveBytes)
+}
+
+// Capacity returns how much the pool's replicas could use in total, and how much the log takes beside them. What the next
+// checkpoint frees counts as free.
+func (p *Space) Capacity() (replicaBytes, logBytes int64) {
+	s := p.measured.Load()
+	return int64(s.replicaBytes+s.data.FreeBytes) - int64(p.m.ReserveBytes), s.segmentBytes
 }

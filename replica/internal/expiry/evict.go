@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"trinas/replica/cluster"
@@ -36,26 +37,71 @@ type candidate struct {
 	created int64
 }
 
-// source is a volume that may free space.
+// source is a volume that shares a limit.
 type source struct {
 	*local.Replica
+	available bool // it has a primary, so it can free space
+	// primary is set if this replica is behind, as on a node that has run out of space.
+	primary *primaryView
+
 	plan *volume.ReclaimPlan
 	left []candidate // the plan's remaining steps
 }
 
-// sharers returns a volume and, unless its quota is the limit, the others that use the disk that limits it.
-func (x *Expirer) sharers(own *local.Replica, ofQuota bool) []*local.Replica {
-	list := []*local.Replica{own}
-	if ofQuota {
-		return list
+// primaryView is what a replica that is behind needs to know of the volume's present state.
+type primaryView struct {
+	names      map[string]bool // of its snapshots
+	usedBytes  int64
+	collecting bool // it is freeing space, and how much is unknown here
+}
+
+// neededBytes returns the space that the replica takes once it is up to date.
+func (s *source) neededBytes() int64 {
+	if s.primary == nil {
+		return int64(s.Volume.UsedBytes())
 	}
-	state, node := x.Cluster.State(), own.Headroom().Node
-	for g := range x.Replicas.In(own.Pool) {
-		if v := state.VolumeByID(volume.ID(g.ID)); g != own && g.Volume != nil && v != nil && slices.Contains(v.Replicas, node) {
-			list = append(list, g)
+	return s.primary.usedBytes
+}
+
+// currentSources lets the replicas catch up, and asks the primaries of those that cannot.
+func (x *Expirer) currentSources(ctx context.Context, volumes []*local.Replica) (sources []*source) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	for _, g := range volumes {
+		s := &source{Replica: g}
+		sources = append(sources, s)
+		asking.Go(func() {
+			limited, cancel := context.WithTimeout(ctx, otherWait)
+			defer cancel()
+			if s.available = g.CatchUp(limited) == nil; !s.available {
+				s.primary = x.askPrimary(ctx, volume.ID(g.ID))
+				s.available = s.primary != nil
+			}
+		})
+	}
+	return sources
+}
+
+// askPrimary returns nil if none answers.
+func (x *Expirer) askPrimary(ctx context.Context, id volume.ID) *primaryView {
+	ctx, cancel := context.WithTimeout(ctx, 2*otherWait)
+	defer cancel()
+	snapshots, err := x.Images.SnapshotsNamed(ctx, id, "") // first, so that the report includes their deletions
+	if err != nil {
+		return nil
+	}
+	names := map[string]bool{}
+	for _, s := range snapshots {
+		names[s.Name] = true
+	}
+	for _, r := range x.Peers.Gather(ctx) {
+		for _, v := range r.Leads {
+			if v.ID == id {
+				return &primaryView{names, int64(v.UsedBytes), v.Merges != nil && v.Merges.Waiting == ""}
+			}
 		}
 	}
-	return list
+	return nil
 }
 
 func (x *Expirer) evictsPoints(id volume.ID) bool {
@@ -65,6 +111,10 @@ func (x *Expirer) evictsPoints(id volume.ID) bool {
 // mayEvict reports whether a volume has snapshots of a class, and allows their deletion.
 func (x *Expirer) mayEvict(g *local.Replica, c class) bool {
 	return (c.prefix != PointPrefix || x.evictsPoints(volume.ID(g.ID))) && g.Volume.HasSnapshot(c.prefix)
+}
+
+func (x *Expirer) hasOldData(g *local.Replica) bool {
+	return slices.ContainsFunc(classes(), func(c class) bool { return x.mayEvict(g, c) })
 }
 
 // keptPoints returns the points of the volumes that keep theirs. complete is false if one does not answer.
@@ -109,30 +159,25 @@ func (x *Expirer) candidates(ctx context.Context, g *local.Replica, allowed []cl
 	return slices.DeleteFunc(list, func(c candidate) bool { return isSpread(c) && (kept[c.name] || !complete) })
 }
 
-// sources begins a plan for each volume that can help and answers.
-func (x *Expirer) sources(ctx context.Context, own *local.Replica, short shortage) (list []*source) {
-	allowed := classes()
-	if short.stalled {
-		allowed = allowed[:1] // only the trash needs no merges
+// beginPlan returns the bytes that pending garbage collection frees in a source.
+func (x *Expirer) beginPlan(ctx context.Context, s *source, allowed []class) (pendingBytes int64) {
+	var gone, names []string
+	s.left = nil
+	for _, c := range x.candidates(ctx, s.Replica, allowed) {
+		if s.primary != nil && !s.primary.names[c.name] {
+			gone = append(gone, c.name)
+		} else {
+			names, s.left = append(names, c.name), append(s.left, c)
+		}
 	}
-	for _, g := range x.sharers(own, short.ofQuota) {
-		if !g.Volume.Layered() {
-			continue
-		}
-		limited, cancel := context.WithTimeout(ctx, otherWait)
-		err := g.CatchUp(limited)
-		if cancel(); err != nil && g != own {
-			continue
-		}
-		s := &source{Replica: g, left: x.candidates(ctx, g, allowed)}
-		var names []string
-		for _, c := range s.left {
-			names = append(names, c.name)
-		}
-		s.plan = g.Volume.PlanReclaim(names)
-		list = append(list, s)
+	s.plan = s.Volume.PlanReclaim(append(gone, names...))
+	if pendingBytes = int64(s.plan.Next(ctx)); s.primary == nil {
+		return pendingBytes
 	}
-	return list
+	for range gone {
+		s.plan.Next(ctx)
+	}
+	return 0 // the primary has freed all of that already
 }
 
 // nextSource returns the source with the first candidate in the order of deletion, or nil.
@@ -146,39 +191,65 @@ func nextSource(sources []*source) (next *source) {
 	return next
 }
 
-// evict deletes the oldest snapshots that end the shortage of a volume that this node leads. It deletes
-// nothing if pending garbage collection ends it. futile means that even all candidates would free too little.
-func (x *Expirer) evict(ctx context.Context, own *local.Replica, began shortage) (futile bool) {
-	sources, pending := x.sources(ctx, own, began), int64(0)
-	for _, s := range sources {
-		pending += int64(s.plan.Next(ctx))
-	}
-	if began.stalled {
-		if pending < began.leastBytes { // it is not garbage collection that the writes wait for
-			began.stalled = false
-			return x.evict(ctx, own, began)
-		}
-		pending = 0
-	}
+// outcome is the result of a plan.
+type outcome int
+
+const (
+	undecided  outcome = iota // nothing is deleted for now
+	spaceComes                // deletions or garbage collection end the shortage
+	futile                    // even all candidates would make no space for a write
+)
+
+// evict deletes the oldest snapshots that end a limit's shortage, unless pending garbage collection does that. Several
+// nodes may do so at once. They choose in the same order, and so the same snapshots.
+func (x *Expirer) evict(ctx context.Context, l *limit, all []*source) outcome {
 	current := func() shortage { // planning takes time
-		if s := x.observe(own, x.poolBytes(own.Pool)); s.ofQuota == began.ofQuota && ctx.Err() == nil {
-			return s
+		var needed int64
+		for _, s := range all {
+			needed += s.neededBytes()
 		}
-		return shortage{}
+		return l.shortage(needed)
 	}
-	short, freed := current(), pending
+	sources := slices.DeleteFunc(slices.Clone(all), func(s *source) bool { return !s.available })
+	if len(sources) == 0 || slices.ContainsFunc(sources, func(s *source) bool { return s.primary != nil && s.primary.collecting }) {
+		return undecided
+	}
+	var freed int64
+	for _, s := range sources {
+		freed += x.beginPlan(ctx, s, classes())
+	}
+	short := current()
+	awaitsMerges := short.isStalled && freed >= short.leastBytes
+	if awaitsMerges {
+		freed = 0
+		for _, s := range sources {
+			x.beginPlan(ctx, s, classes()[:1]) // only the trash needs no merges
+		}
+	}
 	for s := nextSource(sources); s != nil && freed < short.wantedBytes; s = nextSource(sources) {
 		freed, s.left = freed+int64(s.plan.Next(ctx)), s.left[1:]
+		short = current()
 	}
-	if freed < short.leastBytes {
-		return short.blocks && !began.stalled
+	// A resync takes its space gradually. So all that it may yet need has to be within reach, or it would only cost the old data.
+	chosen, least := make([][]string, len(sources)), short.leastBytes
+	for i, s := range sources {
+		missing, _ := s.Volume.Missing()
+		chosen[i], least = s.plan.Needed(), least+int64(missing)
 	}
-	if current().wantedBytes > 0 {
-		for _, s := range sources {
-			x.deleteForSpace(ctx, s.Replica, s.plan.Needed(), own.FreeBytesLeft())
+	for s := nextSource(sources); s != nil && freed < least; s = nextSource(sources) {
+		freed, s.left = freed+int64(s.plan.Next(ctx)), s.left[1:]
+	}
+	switch {
+	case ctx.Err() != nil || current().wantedBytes == 0:
+	case freed >= least:
+		for i, s := range sources {
+			x.deleteForSpace(ctx, s.Replica, chosen[i], uint64(max(0, short.spareBytes)))
 		}
+		return spaceComes
+	case short.spareBytes < leastSpareBytes && !awaitsMerges:
+		return futile
 	}
-	return false
+	return undecided
 }
 
 // deleteForSpace deletes all snapshots with these names, and reports them.
@@ -197,9 +268,8 @@ func (x *Expirer) deleteForSpace(ctx context.Context, g *local.Replica, names []
 		if len(deleted) == 0 {
 			continue
 		}
-		x.releases.of(g).last.Store(int64(max(x.Clock(), 1)))
 		x.noteDeleted(volume.ID(g.ID), deleted)
-		x.Log.Warn("old data was deleted because the volume is short of space", "event", "space-released", "volume", g.Name, "what", c.what,
+		x.Log.Warn("old data was deleted because its quota or this node's pool is short of space", "event", "space-released", "volume", g.Name, "what", c.what,
 			"snapshots", len(deleted), "until", time.Unix(0, deleted[len(deleted)-1].Created).UTC().Format(time.RFC3339), "free", text.Bytes(freeBytes))
 	}
 }

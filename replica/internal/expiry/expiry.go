@@ -1,7 +1,7 @@
 // Package expiry deletes the snapshots that trinas took automatically. A volume's primary deletes the
-// trash when it expires. It also finds the space that its guests need or are about to need (demand.go),
-// deletes the trash, restore points and mirror holds that free it (evict.go), and records them for health
-// (report.go). A write that lacks space waits for that (group/space.go).
+// trash when it expires. The owner of a pool or a quota (limit.go) finds a lasting shortage (gauge.go),
+// deletes the trash, restore points and mirror holds that end it (evict.go), and records them for health
+// (report.go). A write that lacks space waits for that (waits.go).
 //
 // The package must never delete a snapshot that a user took, or a copy that a mirror has received.
 // Floor 3.
@@ -18,10 +18,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/group"
 	"trinas/replica/internal/catalog"
+	"trinas/replica/internal/diskspace"
 	"trinas/replica/internal/env"
 	"trinas/replica/internal/images"
 	"trinas/replica/internal/local"
+	"trinas/replica/internal/peers"
 	"trinas/replica/internal/pool"
 	"trinas/replica/volume"
 )
@@ -40,30 +43,17 @@ const (
 
 	expireEvery = 30 * time.Second
 	roundLimit  = 5 * time.Minute
-	// evictEvery is the least pause between two plans for a volume. After a slow plan, the pause is
-	// evictPauseFactor times its duration, up to capacityMemory.
-	evictEvery       = time.Second
-	evictPauseFactor = 4
-	// futileFor is how long writes fail at once after a plan that could not help them. It is short, because
-	// the admin's next step may be to remove a disk, which adds to the trash.
-	futileFor = 2 * time.Second
-	// releaseSettle is how long the space of a deletion may take to show up as free.
-	releaseSettle = 30 * time.Second
 )
 
-// release is the state of these deletions for one volume. Times are on the node's clock.
-type release struct {
-	running atomic.Bool
-	last    atomic.Int64 // when something was last deleted for lack of space; 0: never
-	seen    atomic.Int64 // when a waiting write or a follower last saw something to delete; 0: never
-	futile  atomic.Int64 // when the last plan ended, if it could not help a waiting write; otherwise 0
+// volumeState is what an Expirer keeps for each open replica.
+type volumeState struct {
+	quota, olderNodes limit
 
-	// Only the holder of running uses these.
-	expiredAt  time.Duration
-	evictAfter time.Duration
+	expiring  atomic.Bool
+	expiredAt time.Duration // on the node's clock; only Step uses it
 
-	mu     sync.Mutex
-	demand demand
+	mu      sync.Mutex // guards the values of answers
+	answers table[uint64, answer]
 }
 
 // Images lists the snapshots of any volume, and deletes them through the volume's log.
@@ -79,128 +69,88 @@ type Config struct {
 	Cluster  *catalog.Catalog
 	Replicas *local.Table
 	Images   Images
+	Space    *diskspace.Monitor
+	Peers    *peers.Table
+	Net      group.Network
 
 	ChangeSetting func(ctx context.Context, volume, key, value string) error
 }
 
-// Expirer deletes automatic snapshots of the volumes that this node leads.
+// Expirer deletes automatic snapshots.
 type Expirer struct {
 	Config
-	releases   releases
+	pools      table[*pool.Pool, limit]
+	volumes    table[*local.Replica, volumeState]
 	ages       ages
 	unreported unreported
 }
 
 // New returns an expirer that has deleted nothing yet.
 func New(c Config) *Expirer {
-	return &Expirer{Config: c, releases: releases{by: map[*local.Replica]*release{}},
-		ages: ages{agesFile: agesFile{Volumes: map[volume.ID]map[string]time.Duration{}}}}
+	return &Expirer{Config: c, ages: ages{agesFile: agesFile{Volumes: map[volume.ID]map[string]time.Duration{}}}}
 }
 
-// DeletedRecently reports whether snapshots of a volume were recently deleted for lack of space.
-func (x *Expirer) DeletedRecently(g *local.Replica) bool { return x.releases.of(g).isRecent(x.Clock()) }
-
-// releases holds the release of each open replica.
-type releases struct {
+// table creates a value for each key at its first use.
+type table[K comparable, V any] struct {
 	mu sync.Mutex
-	by map[*local.Replica]*release
+	by map[K]*V
 }
 
-func (all *releases) of(g *local.Replica) *release {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.by[g] == nil {
-		all.by[g] = &release{}
+func (t *table[K, V]) of(key K) *V {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.by == nil {
+		t.by = map[K]*V{}
 	}
-	return all.by[g]
+	if t.by[key] == nil {
+		t.by[key] = new(V)
+	}
+	return t.by[key]
 }
 
-// keepOnly forgets the replicas that have been closed.
-func (all *releases) keepOnly(isOpen func(*local.Replica) bool) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	maps.DeleteFunc(all.by, func(g *local.Replica, _ *release) bool { return !isOpen(g) })
+func (t *table[K, V]) keepOnly(keep func(K) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.by, func(key K, _ *V) bool { return !keep(key) })
 }
 
-func (r *release) isRecent(now time.Duration) bool {
-	return within(time.Duration(r.last.Load()), now, releaseSettle)
-}
-
-// Step starts a round for each volume that this node leads. Call it periodically.
+// Step samples all limits, and starts the deletions that are due. Call it periodically.
 func (x *Expirer) Step(ctx context.Context) {
-	x.releases.keepOnly(func(g *local.Replica) bool { return x.Replicas.Get(g.ID) == g })
-	poolBytes := map[*pool.Pool]int64{}
+	byPool := map[*pool.Pool][]*local.Replica{}
+	var pools []*pool.Pool // in a fixed order
 	for _, g := range x.Replicas.List() {
 		if g.Volume == nil {
 			continue
 		}
-		if _, known := poolBytes[g.Pool]; !known {
-			poolBytes[g.Pool] = x.poolBytes(g.Pool)
+		if byPool[g.Pool] == nil {
+			pools = append(pools, g.Pool)
 		}
-		r, short, now := x.releases.of(g), x.observe(g, poolBytes[g.Pool]), x.Clock()
-		if !g.Leads() {
-			x.noteEvictable(g) // it may take over between the last deletion and the return of that space
-			continue
-		}
-		if !r.running.CompareAndSwap(false, true) {
-			continue
-		}
-		expire := g.Volume.Layered() && now-r.expiredAt >= expireEvery
-		evict := short.wantedBytes > 0 && now >= r.evictAfter
-		if !expire && !evict {
-			r.running.Store(false)
-			continue
-		}
-		x.Go(func() {
-			defer r.running.Store(false)
-			ctx, cancel := context.WithTimeout(ctx, roundLimit)
-			defer cancel()
-			if g.CatchUp(ctx) != nil {
-				return
-			}
-			if expire {
-				r.expiredAt = now
-				x.expireTrash(ctx, g)
-			}
-			if evict {
-				futile := x.evict(ctx, g, short)
-				r.notePlan(now, x.Clock(), futile)
-			}
-		})
+		byPool[g.Pool] = append(byPool[g.Pool], g)
+		x.startExpiry(ctx, g)
+		x.watchQuota(ctx, g)
+		x.watchOlderNodes(ctx, g)
 	}
+	for _, p := range pools {
+		x.watchPool(ctx, p, x.usageOf(byPool[p]...))
+	}
+	x.volumes.keepOnly(func(g *local.Replica) bool { return x.Replicas.Get(g.ID) == g })
+	x.pools.keepOnly(func(p *pool.Pool) bool { return byPool[p] != nil })
 }
 
-func (r *release) notePlan(began, ended time.Duration, futile bool) {
-	r.evictAfter = ended + min(max(evictEvery, evictPauseFactor*(ended-began)), capacityMemory)
-	if futile {
-		r.futile.Store(int64(ended))
-	} else {
-		r.futile.Store(0)
+func (x *Expirer) startExpiry(ctx context.Context, g *local.Replica) {
+	v, now := x.volumes.of(g), x.Clock()
+	if !g.Leads() || !g.Volume.Layered() || now-v.expiredAt < expireEvery || !v.expiring.CompareAndSwap(false, true) {
+		return
 	}
-}
-
-// poolBytes returns the space that this node's replicas use in a pool.
-func (x *Expirer) poolBytes(p *pool.Pool) (sum int64) {
-	for g := range x.Replicas.In(p) {
-		if g.Volume != nil {
-			sum += int64(g.Volume.UsedBytes())
+	v.expiredAt = now
+	x.Go(func() {
+		defer v.expiring.Store(false)
+		ctx, cancel := context.WithTimeout(ctx, roundLimit)
+		defer cancel()
+		if g.CatchUp(ctx) == nil {
+			x.expireTrash(ctx, g)
 		}
-	}
-	return sum
-}
-
-// observe samples a volume's space, and returns its shortage. Only its primary finds one.
-func (x *Expirer) observe(g *local.Replica, poolBytes int64) shortage {
-	r, leads := x.releases.of(g), g.Leads()
-	s := sample{usedBytes: int64(g.Volume.UsedBytes()), quotaBytes: int64(x.Cluster.Quota(volume.ID(g.ID))), poolBytes: poolBytes, headroom: g.Headroom()}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if s.at = x.Clock(); leads {
-		r.demand.add(s)
-	} else {
-		r.demand = demand{}
-	}
-	return r.demand.shortage()
+	})
 }
 
 // RefusesPoints reports whether a volume that this node leads is so full that a new restore point would
@@ -208,30 +158,6 @@ func (x *Expirer) observe(g *local.Replica, poolBytes int64) shortage {
 func (x *Expirer) RefusesPoints(id volume.ID) bool {
 	g := x.Replicas.Get(uint64(id))
 	return g != nil && g.Volume != nil && x.evictsPoints(id) && g.SpareBytes() < leastSpareBytes
-}
-
-// MayRelease notes that a write lacks space, and reports whether a deletion may free some for it.
-func (x *Expirer) MayRelease(own *local.Replica) bool {
-	r, now, quota := x.releases.of(own), max(x.Clock(), 1), x.Cluster.Quota(volume.ID(own.ID))
-	r.mu.Lock()
-	r.demand.waitedAt = now
-	r.mu.Unlock()
-	if within(time.Duration(r.futile.Load()), now, futileFor) {
-		return false
-	}
-	atQuota := quota > 0 && own.Volume.UsedBytes()+leastSpareBytes > quota
-	return slices.ContainsFunc(x.sharers(own, atQuota), func(g *local.Replica) bool {
-		x.noteEvictable(g)
-		its := x.releases.of(g)
-		return its.isRecent(now) || within(time.Duration(its.seen.Load()), now, releaseSettle)
-	})
-}
-
-// noteEvictable records the time if a volume has snapshots that may be deleted for space.
-func (x *Expirer) noteEvictable(g *local.Replica) {
-	if slices.ContainsFunc(classes(), func(c class) bool { return x.mayEvict(g, c) }) {
-		x.releases.of(g).seen.Store(int64(max(x.Clock(), 1)))
-	}
 }
 
 // expireTrash deletes the trash that is older than the volume keeps it.

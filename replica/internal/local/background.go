@@ -29,11 +29,11 @@ func (sv *Supervisor) WriteBack() {
 const gcInterval = 5 * time.Second
 
 // CollectGarbage starts garbage collection, which reclaims that space, on each volume that this node
-// leads. It does not wait for gcInterval where isUrgent returns true.
-func (sv *Supervisor) CollectGarbage(ctx context.Context, isUrgent func(*Replica) bool) {
+// leads. It does not wait for gcInterval if writes may be waiting for it.
+func (sv *Supervisor) CollectGarbage(ctx context.Context) {
 	now := sv.Clock()
 	for _, g := range sv.Replicas.List() {
-		due := now-g.lastGC >= gcInterval || isUrgent(g)
+		due := now-g.lastGC >= gcInterval || g.IsShortOfSpace()
 		if g.Volume == nil || !g.Volume.Layered() || !g.Leads() || !due || !g.gcRunning.CompareAndSwap(false, true) {
 			continue
 		}

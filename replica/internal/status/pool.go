@@ -148,7 +148,7 @@ func (l *Problems) addPools(n *NodeStatus) {
 			l.Add(PoolFailed, object, "repair or mount its disk; if that is lost, "+refill,
 				"pool %s on %s is unavailable, and its replicas are out of service: %s", p.Name, n.Name, p.Unavailable)
 		case p.Lack != "":
-			l.Add(PoolFull, object, "free space in that pool", "pool %s on %s accepts no new data: %s", p.Name, n.Name, p.Lack)
+			l.Add(PoolFull, object, NextFreeInPool, "pool %s on %s accepts no new data: %s", p.Name, n.Name, p.Lack)
 		}
 		if p.ReadErrors > 0 {
 			l.Add(DiskErrors, object, "check it with smartctl, and run trinas verify VOLUME --repair for each of its volumes; "+

@@ -48,8 +48,10 @@ type Problem struct {
 }
 
 const (
-	nextNetwork   = "check the cables, switch ports, MTU and firewall between them (trinas check)"
-	nextFreeSpace = "delete images or snapshots, discard unused blocks, or enlarge the file systems; then resume paused guests"
+	nextNetwork = "check the cables, switch ports, MTU and firewall between them (trinas check)"
+	// NextFreeInPool is the advice for one node's full pool.
+	NextFreeInPool = "free space on that disk, or enlarge it: delete other programs' files, the trash, restore points or snapshots"
+	nextFreeSpace  = "delete images or snapshots, discard unused blocks, or enlarge the file systems; then resume paused guests"
 
 	// nearQuotaPercent is where health warns, as it does for a node's file system.
 	nearQuotaPercent = 85

@@ -80,9 +80,18 @@ func (c *call) write(ctx context.Context) rpc.AcceptStat {
 	data := args.Data[:min(len(args.Data), volume.MaxIOBytes)] // more than wtmax: a short write
 	c.op.Offset, c.op.Data, c.op.Room = args.Offset, data, c.in.Room(data)
 	res := nfs3.WriteRes{Status: c.run(ctx, volume.Write, args.FH)}
+	if res.Status == nfs.NFSStatusNoSPC && c.waitsForSpace(ctx) {
+		res.Status = nfs.NFSStatusJukebox
+	}
 	res.Wcc = wccOf(c.vol, &c.res.Obj)
 	res.Count, res.Committed, res.Verifier = c.res.Count, nfs3.FileSync, uint64(c.vol)
 	return c.send(&res)
+}
+
+// waitsForSpace is false for libnfs, which takes JUKEBOX for a failure, and for other hosts, whose loop devices are unknown.
+func (c *call) waitsForSpace(ctx context.Context) bool {
+	waits := c.server.waitsForSpace
+	return waits != nil && !c.sole && c.in.Remote.Addr().IsLoopback() && waits(ctx, c.vol, c.op.File, c.op.Gen)
 }
 
 // commit is COMMIT (RFC 1813 §3.3.21). It commits the whole file, whatever range was asked for.

@@ -13,6 +13,7 @@ import (
 	"trinas/nfsgw/internal/inflight"
 	"trinas/nfsgw/nfs3"
 	"trinas/nfsgw/rpc"
+	"trinas/replica/volume"
 )
 
 // DefaultAddr is where the gateway listens unless told otherwise: on loopback only.
@@ -33,11 +34,15 @@ type Options struct {
 	RPC       rpc.Options    // bounds, and PrivilegedPorts; its Log is ignored
 	NoVolume  error          // what Backend.Do's errors match when the volume does not exist
 	Log       *slog.Logger   // nil: nothing is logged
+
+	// WaitsForSpace reports whether this host's kernel is to repeat a write that has found no space. nil: never.
+	WaitsForSpace func(ctx context.Context, vol volume.ID, file volume.FileID, gen uint32) bool
 }
 
 // Server is a running gateway.
 type Server struct {
-	overtaken overtakenCalls
+	overtaken     overtakenCalls
+	waitsForSpace func(context.Context, volume.ID, volume.FileID, uint32) bool // may be nil
 
 	backend  Backend
 	noVolume error
@@ -59,7 +64,7 @@ type Server struct {
 
 // Listen starts a gateway. When it returns, clients can connect.
 func Listen(b Backend, opt Options) (*Server, error) {
-	s := &Server{backend: b, noVolume: opt.NoVolume, log: opt.Log, closing: make(chan struct{})}
+	s := &Server{backend: b, noVolume: opt.NoVolume, waitsForSpace: opt.WaitsForSpace, log: opt.Log, closing: make(chan struct{})}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}

@@ -419,6 +419,33 @@ func TestServer_Unavailable(t *testing.T) {
 	}
 }
 
+// fullBackend has no space for writes.
+type fullBackend struct{ *testBackend }
+
+func (b fullBackend) Do(ctx context.Context, vol volume.ID, op *volume.Op, res *volume.Result) error {
+	if op.Kind == volume.Write {
+		*res = volume.Result{Err: volume.ENOSPC}
+		return nil
+	}
+	return b.testBackend.Do(ctx, vol, op, res)
+}
+
+// Goal: on a full volume, only the kernel is told to repeat a write, and only one that is to wait.
+func TestServer_WaitsForSpace(t *testing.T) {
+	for waits, want := range map[bool]nfs.NFSStatus{true: nfs.NFSStatusJukebox, false: nfs.NFSStatusNoSPC} {
+		g := startGateway(t, Options{WaitsForSpace: func(context.Context, volume.ID, volume.FileID, uint32) bool { return waits }},
+			func(b *testBackend) Backend { return fullBackend{b} })
+		fh := g.create(t, g.root, "f")
+		if _, _, err := g.Write(t.Context(), fh, 0, []byte("x"), nfs3.Unstable); !isStatus(err, want) {
+			t.Errorf("the kernel gets %v, want %v", err, want)
+		}
+		qemu := g.as(t, rpc.Cred{Flavor: rpc.AuthSys, Machine: []byte("libnfs")})
+		if _, _, err := qemu.Write(t.Context(), fh, 0, []byte("x"), nfs3.Unstable); !isStatus(err, nfs.NFSStatusNoSPC) {
+			t.Errorf("QEMU gets %v", err)
+		}
+	}
+}
+
 // TestRequestID: a copy has the same name on another connection from the same port, and from another host also through another
 // node; another request has another.
 func TestRequestID(t *testing.T) {

@@ -81,7 +81,7 @@ stage_all() {
 # relocate: makes the staged units, scripts, plugin and man pages name the installed files.
 relocate() {
     tree=$work/tree
-    find "$tree$prefix/lib/systemd/system" "$tree$prefix/share/man" "$tree$perldir" -type f \
+    find "$tree$prefix/lib/systemd/system" "$tree$prefix/lib/udev" "$tree$prefix/share/man" "$tree$perldir" -type f \
         -exec sed -i -E "s#/usr(/(bin|libexec|share|share/doc)/trinas)#$prefix\\1#g" {} +
     # systemd and pct run these scripts with a PATH of their own.
     [ "$prefix" = /usr ] ||

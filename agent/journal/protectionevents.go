@@ -38,7 +38,7 @@ func protectionEvents() []Event {
 				"oldest restore points, and then the points that a mirror holds. Those that would free " +
 				"nothing are kept.",
 			Next: "See what uses the space with trinas df. trinas protect VOLUME --when-full pause keeps " +
-				"restore points, and lets guests pause instead.",
+				"restore points, and lets VMs pause and containers wait instead.",
 		},
 		{
 			Name: "points-expired", ID: "9a37c1e05d2b4f68a41e6b90d8c57f12", Level: slog.LevelInfo,

@@ -121,6 +121,14 @@ func serviceEvents() []Event {
 			Next: "Follow the message, then run systemctl restart trinas.",
 		},
 		{
+			Name: "container-wait-ended", ID: "3e6319a41d744bc6afd53c76816788de", Level: slog.LevelError,
+			Text: "A container's writes fail during a shutdown",
+			Meaning: "Its volume is full, and a container that waits for space cannot be stopped. It loses what it had not " +
+				"synced, as in a power cut.",
+			Next:  "Make space in the volume, and run pct fsck before you start the container.",
+			Every: time.Minute,
+		},
+		{
 			Name: "write-cache-missing", ID: "470a51c3cbf54055865bed22825e45de", Level: slog.LevelWarn,
 			Text:    "A guest's disk has no write cache",
 			Meaning: "The agent could not create the cache's file. The disk works, and each write waits for a majority.",

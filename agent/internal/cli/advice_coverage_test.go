@@ -35,6 +35,7 @@ var adviceExceptions = map[string]string{
 	"agent-down":              needsSystemd,
 	"agent-old":               needsSystemd,
 	"bad-blocks":              "of its commands, trinas points mount needs libguestfs and a real image: TestPointsMount",
+	"containers-wait":         "it needs a kernel with an NFS client: make containers-test follows it",
 	"copy-bad-blocks":         "its commands only list the blocks; TestStoredMarks overwrites them, and gets a complete copy",
 	"copy-differs":            "the next copy ends it, and trinas verify only looks for the cause: TestMirror_Verify",
 	"copy-overdue":            "it arises only after five minutes; TestMirror runs trinas mirror revoke",

@@ -99,7 +99,7 @@ func (c *cli) addCommands(root *cobra.Command) {
 	root.SetCompletionCommandGroupID("program")
 
 	// These are hidden. The units and the package's scripts run them.
-	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand(), c.restoreHACommand())
+	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand(), loopCommand(), c.restoreHACommand())
 	root.AddCommand(c.awaitStorageCommand(), c.announceShutdownCommand(), c.awaitGuestsCommand())
 }
 

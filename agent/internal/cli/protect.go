@@ -40,8 +40,8 @@ every 15 minutes. --every sets another interval.
 
 Points use space for every block that a guest overwrites. When guests are about to run out of
 space, the oldest points that free some are deleted. With "--when-full pause" they are kept in all
-of a guest's volumes, and guests pause when a volume is full. Root on any node can delete all
-points, so they do not replace backups.`,
+of a guest's volumes, and on a full volume VMs pause and containers wait. Root on any node can
+delete all points, so they do not replace backups.`,
 		Example: `  trinas protect vms --keep hourly=24,daily=7
   trinas protect 100 --keep last=12,daily=7 --every 5m
   trinas protect 101 --off`,

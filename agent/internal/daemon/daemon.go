@@ -300,7 +300,7 @@ func (d *daemon) serveGuests(beside context.Context, s *services) (failed <-chan
 		return nil, err
 	}
 	unused := d.volumesUnused(s.disks)
-	if err := d.serveNFS(s.guarded); err != nil {
+	if err := d.serveNFS(s); err != nil {
 		return nil, err
 	}
 	d.serveNBD(s.disks)

@@ -22,7 +22,7 @@ func (d *daemon) startMonitor(s *services) error {
 		Problems: func() []replica.Problem {
 			return slices.Concat(s.protection.Problems(), s.mirrors.Problems(), d.haRules.Problems(), d.hungGuests.Problems(), d.nextStart.Problems(),
 				d.alertProblems(), d.crashes.problems(s.node.Name()), d.portProblems(s.node.Name()), d.riskProblems(), d.stayedOff.Problems(s.node.Name()),
-				thinPoolProblems(s.node.Name(), d.thinPools.Verdicts()))
+				thinPoolProblems(s.node.Name(), d.thinPools.Verdicts()), s.containers.Problems())
 		}}
 	m, err := unlessDiskHangs(d, func() *monitor.Monitor { return monitor.Start(c) }, func(m *monitor.Monitor) { m.Stop(context.Background()) })
 	d.mu.Lock()

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"trinas/agent/config"
-	"trinas/agent/internal/imageusers"
 	"trinas/nfsgw"
 	"trinas/nfsgw/rpc"
 	"trinas/replica"
@@ -55,8 +54,8 @@ func (d *daemon) listenNFS() error {
 }
 
 // serveNFS begins to serve the listeners, which then belong to the gateway.
-func (d *daemon) serveNFS(node *imageusers.Node) error {
-	own := d.nfs
+func (d *daemon) serveNFS(s *services) error {
+	node, own := s.guarded, d.nfs
 	d.nfs = nil
 	gateway, err := nfsgw.Listen(node, nfsgw.Options{
 		Listeners: own,
@@ -66,8 +65,9 @@ func (d *daemon) serveNFS(node *imageusers.Node) error {
 			MaxConns: d.config.NFS.MaxConnections, PrivilegedPorts: d.config.NFS.PrivilegedPorts,
 			MaxTotalBytes: d.config.Memory.Share(4, 256*config.MiB), MaxConnBytes: d.config.Memory.Share(8, 32*config.MiB),
 		},
-		NoVolume: replica.ErrNoVolume,
-		Log:      d.log.With("node", node.Name()),
+		WaitsForSpace: s.containers.Waits,
+		NoVolume:      replica.ErrNoVolume,
+		Log:           d.log.With("node", node.Name()),
 	})
 	if err != nil {
 		return err

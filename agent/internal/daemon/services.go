@@ -7,7 +7,9 @@ import (
 
 	"trinas/agent/internal/files"
 	"trinas/agent/internal/imageusers"
+	"trinas/agent/internal/loops"
 	"trinas/agent/internal/mirror"
+	"trinas/agent/internal/power"
 	"trinas/agent/internal/protect"
 	"trinas/nfsgw/drive"
 	"trinas/replica"
@@ -19,6 +21,7 @@ type services struct {
 	node       *replica.Node
 	disks      *drive.Server
 	guarded    *imageusers.Node // the node, with the checks for images that are in use
+	containers *loops.Waiter
 	files      *files.Service
 	protection *protect.Service
 	mirrors    *mirror.Service
@@ -31,6 +34,9 @@ func (d *daemon) setNode(node *replica.Node) {
 	s := &services{node: node, disks: d.newDisks(node)}
 	d.mu.Lock()
 	s.guarded = imageusers.New(node, s.disks, d.proxmox(), log)
+	socket := d.config.Control.Socket
+	s.containers = &loops.Waiter{Host: loops.Host{Root: "/", Addresses: d.config.NFS.Listen}, Node: node, Log: log,
+		IsShuttingDown: func() bool { begun, _ := power.Announced(socket); return begun }}
 	s.files = files.New(node, s.guarded, d.proxmox(), log)
 	s.protection = protect.New(node, s.guarded, d.proxmox(), log)
 	s.mirrors = d.newMirrors(node, s.protection)

@@ -93,6 +93,8 @@ var (
 		Meaning: "The data or the metadata of an LVM thin pool that a node uses is 85 % full, or has space for less than 512 MiB."})
 	ThinPoolFull = declare(Kind{Name: "thin-pool-full", Severity: replica.Critical,
 		Meaning: "An LVM thin pool that a node uses has only its safety margin left, or is damaged."})
+	ContainersWait = declare(Kind{Name: "containers-wait", Severity: replica.Critical,
+		Meaning: "Containers are blocked until their volume has space."})
 	ThinPoolUnknown = declare(Kind{Name: "thin-pool-unknown", Severity: replica.Warning,
 		Meaning: "A node cannot read the free space of an LVM thin pool that it uses."})
 	MetadataNearFull = declare(Kind{Name: "metadata-near-full", Severity: replica.Warning,

@@ -81,13 +81,14 @@ DEB_PACKAGES   = dpkg-dev debhelper fakeroot lintian man-db systemd
 ZFS_PACKAGES   = gcc make libc6-dev libelf-dev binutils kmod xz-utils debian-archive-keyring busybox-static fdisk iproute2 qemu-system-x86
 POWER_PACKAGES = $(ZFS_PACKAGES) mount e2fsprogs xfsprogs btrfs-progs lvm2
 HOSTS_PACKAGES = $(ZFS_PACKAGES) mmdebstrap e2fsprogs util-linux
+CONTAINER_PACKAGES = debian-archive-keyring mmdebstrap e2fsprogs util-linux iproute2 qemu-system-x86
 SWAP_PACKAGES  = busybox-static e2fsprogs kmod xz-utils qemu-system-x86
 POINTS_PACKAGES = guestfish libguestfs-xfs ntfs-3g iproute2 kmod xz-utils
 APT_PACKAGES   = apt-utils gpg gpgv gpg-agent gpgconf
 BOOT_PACKAGES  = $(DEB_PACKAGES) $(APT_PACKAGES) iproute2 util-linux systemd-container mmdebstrap e2fsprogs mount $(UML_PACKAGES) qemu-utils
 
 .DEFAULT_GOAL = help
-.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-users bench-scale bench-model soak e2e deb reproduce apt-repo boot boot-power boot-site boot-previous boot-from-root copyright deps tidy clean FORCE
+.PHONY: help build install uninstall release release-test test check ci-packages gofmt test-short test-all test-slow test-cpu-bound test-clients test-long test-long-sim test-agents lint apidiff vulncheck rules race race-mixed race-sim sim shrink mutants sim-unseeded damage-matrix condition-pairs years plugin-test proxmox-test zfs-test hosts-test containers-test swap-test power-cuts points-test demo demo-mirror screenshots drill-local bench bench-quick bench-users bench-scale bench-model soak e2e deb reproduce apt-repo boot boot-power boot-site boot-previous boot-from-root copyright deps tidy clean FORCE
 
 help:
 	@awk -F ':.*## ' '/^##@ / {printf "%s%s:\n", headings++ ? "\n" : "", substr($$0, 5)} \
@@ -241,7 +242,7 @@ zfs-test: build/trinas build/zfs ## the conformance test on real ZFS in an emula
 	packaging/deps.sh $(ZFS_PACKAGES)
 	GO=$(GO) test/filesystems/zfs-test.sh build/zfs build/trinas $(ZFS_FLAGS)
 
-build/hosts-root.raw: test/hosts/root.sh build/zfs
+build/hosts-root.raw: test/hosts/root.sh test/hosts/image.sh build/zfs
 	packaging/deps.sh $(HOSTS_PACKAGES)
 	rm -f $@
 	test/hosts/root.sh $@ build/zfs
@@ -249,6 +250,16 @@ build/hosts-root.raw: test/hosts/root.sh build/zfs
 hosts-test: deb build/hosts-root.raw ## trinas prepare on booted hosts with a blank disk, LVM-thin and ZFS (as root)
 	packaging/deps.sh $(HOSTS_PACKAGES)
 	test/hosts/run.sh build/zfs build/hosts-root.raw build/deb/trinas_$(VERSION)_$(ARCH).deb
+
+build/containers: test/containers/root.sh test/hosts/image.sh
+	packaging/deps.sh $(CONTAINER_PACKAGES)
+	mkdir -p build && rm -rf $@
+	test/containers/root.sh $@
+
+containers-test: deb build/containers ## an LXC container through an upgrade, full volumes, a failover and a shutdown (as root)
+	packaging/deps.sh $(CONTAINER_PACKAGES)
+	$(MAKE) $(PREVIOUS_RELEASE_DEB)
+	test/containers/run.sh build/containers $(PREVIOUS_RELEASE_DEB) build/deb/trinas_$(VERSION)_$(ARCH).deb $(PARTS)
 
 swap-test: build/trinas ## page cache must not push guests into swap, on an emulated host
 	packaging/deps.sh $(SWAP_PACKAGES)
@@ -403,7 +414,7 @@ copyright: ## debian/copyright, when other modules are linked than before
 ##@ The source tree
 
 deps: ## install the Debian packages that the targets above need
-	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(USERS_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(HOSTS_PACKAGES) $(SWAP_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
+	packaging/deps.sh $(sort $(LINT_PACKAGES) $(SLOW_PACKAGES) $(RULES_PACKAGES) $(RACE_PACKAGES) $(DEMO_PACKAGES) $(MIRROR_PACKAGES) $(DRILL_PACKAGES) $(BENCH_PACKAGES) $(USERS_PACKAGES) $(SOAK_PACKAGES) $(SCALE_PACKAGES) $(E2E_PACKAGES) $(PLUGIN_PACKAGES) $(POWER_PACKAGES) $(HOSTS_PACKAGES) $(CONTAINER_PACKAGES) $(SWAP_PACKAGES) $(POINTS_PACKAGES) $(BOOT_PACKAGES))
 
 # .ci/run downloads first. Its stages could not run apt side by side, and a download times out in a
 # stage that gets only idle CPU time.

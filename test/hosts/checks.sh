@@ -1,32 +1,7 @@
 # shellcheck shell=bash
 # What run.sh does inside the hosts. n1 has blank disks, n2 the installer's LVM, and n3 its ZFS pool.
-set -eEu -o pipefail
-trap 'echo "FAIL on $HOSTNAME in ${FUNCNAME[*]}: $BASH_COMMAND"' ERR
+set -e
 export LVM_SUPPRESS_FD_WARNINGS=1
-
-# says PATTERN COMMAND...: it succeeds, and prints that.
-says() {
-    local out
-    out=$("${@:2}" 2>&1) && grep -qE -- "$1" <<<"$out" && return
-    echo "${*:2}: expected success and '$1': $out"
-    return 1
-}
-
-# refuses PATTERN COMMAND...: it fails, and prints that.
-refuses() {
-    local out
-    ! out=$("${@:2}" 2>&1) && grep -qE -- "$1" <<<"$out" && return
-    echo "${*:2}: expected a failure and '$1': $out"
-    return 1
-}
-
-eventually() {
-    local end=$((SECONDS + 90))
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < end)) || { "$@"; return; }
-        sleep 1
-    done
-}
 
 # install_host lays out the second disk as pve-installer's Proxmox/Install.pm does, and installs the package.
 install_host() {

@@ -1,15 +1,16 @@
 # shellcheck shell=bash
-# The emulated hosts of run.sh. Their files are in $work, and they boot $kernel.
-: "${work:?}" "${kernel:?}"
+# The emulated hosts of run.sh and of test/containers. Their files are in $work, and they boot $kernel.
+: "${work:?}" "${kernel:?}" "${checks:=test/hosts/checks.sh}"
 
 # The hosts' clocks run this many times slower than the real one, which suits their emulated CPUs.
 slowdown=${SLOWDOWN:-4}
 
-# boot N: starts host N, with the files $work/N-*.raw as its NVMe disks after the system disk.
+# boot N [QEMU-ARGUMENT...]: starts host N, with the files $work/N-*.raw as its NVMe disks after the system disk.
 boot() {
     local khz file i=0 disks=()
     khz=$(awk -v by="$slowdown" '$1 == "bogomips" { print int($3 * 500) * by; exit }' /proc/cpuinfo)
     for file in "$work/$1.raw" "$work/$1"-*.raw; do
+        [ -e "$file" ] || continue
         disks+=(-drive "id=d$((++i)),file=$file,format=raw,if=none,cache=unsafe,discard=unmap" -device "nvme-ns,drive=d$i")
     done
     qemu-system-x86_64 -accel tcg -cpu qemu64,+rdrand -m 1536 -nodefaults -no-user-config -display none -no-reboot \
@@ -17,7 +18,7 @@ boot() {
         -nic "tap,ifname=tap$1,script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0$1" \
         -append "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 mitigations=off init_on_alloc=0 norandmaps \
             cryptomgr.notests no_timer_check tsc=reliable tsc_early_khz=$khz net.ifnames=0 systemd.hostname=n$1 \
-            systemd.setenv=ADDRESS=192.0.2.$1/24" -pidfile "$work/$1.pid" -daemonize
+            systemd.firstboot=no systemd.setenv=ADDRESS=192.0.2.$1/24" -pidfile "$work/$1.pid" -daemonize "${@:2}"
 }
 
 # connect N: opens descriptor 3 to a shell on host N, and waits for its boot.
@@ -32,11 +33,11 @@ connect() {
     done
 }
 
-# on N FUNCTION [ARGUMENT...]: runs a function of checks.sh on host N.
+# on N FUNCTION [ARGUMENT...]: runs a function of $checks on host N.
 on() (
     echo "n$1: ${*:2}" >&2
     connect "$1"
-    printf '( %s\n%s ) </dev/null 2>&1; echo "status=$?"; exit\n' "$(<test/hosts/checks.sh)" "$(printf '%q ' "${@:2}")" >&3
+    printf '( %s\n%s ) </dev/null 2>&1; echo "status=$?"; exit\n' "$(cat test/hosts/expect.sh "$checks")" "$(printf '%q ' "${@:2}")" >&3
     timeout 1800 cat <&3 | awk '/^status=/ { passed = $0 == "status=0"; next } { print; fflush() } END { exit !passed }'
 )
 

@@ -3,12 +3,11 @@ package check
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/reclaim"
 )
 
 // checkMemory compares memory.limit with what the machine has.
@@ -42,19 +41,11 @@ func judgeMemory(limit, total config.Size) Finding {
 }
 
 // checkReclaim warns if trinas-memory.service is for this host, and has not taken effect.
-func checkReclaim(_ context.Context, _ Subject, h Host) []Finding {
-	exists := func(path string) bool {
-		_, err := os.Lstat(filepath.Join(h.Root, path))
-		return err == nil
-	}
-	isMasked := exists("etc/systemd/system/trinas-memory.service") // or replaced
-	if isMasked || !exists("usr/bin/pvesh") || exists("run/systemd/container") {
+func checkReclaim(_ context.Context, s Subject, h Host) []Finding {
+	pending := reclaim.Texts(reclaim.Pending(h.Root))
+	if s.Member == nil || len(pending) == 0 {
 		return nil
 	}
-	raw, _ := h.read("sys/kernel/mm/lru_gen/enabled") // a kernel may lack it; the lowest bit is the main switch
-	if bits, err := strconv.ParseUint(strings.TrimSpace(string(raw)), 0, 32); err != nil || bits&1 == 0 {
-		return nil
-	}
-	return []Finding{memoryCheck.warning("the kernel's multi-generational LRU is on: page cache can push guests into swap, or get a container's processes killed",
+	return []Finding{memoryCheck.warning("page cache can push guests into swap until this node runs with "+strings.Join(pending, " and "),
 		"reboot this node, or run systemctl start trinas-memory while no guest runs on it")}
 }

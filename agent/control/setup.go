@@ -35,6 +35,8 @@ type Setup struct {
 	Interface  string   `json:"interface"` // empty if Address is not this host's, as behind NAT
 	OnCorosync bool     `json:"on_corosync"`
 	Warnings   []string `json:"warnings"`
+	// KernelSettings describes what trinas-memory.service changes for the whole host.
+	KernelSettings []string `json:"kernel_settings,omitempty"`
 	// Restarting is set if the node was diskless. Its agent then opens the data directory after it has
 	// answered. A Client waits for that.
 	Restarting bool `json:"restarting,omitempty"`

@@ -1,7 +1,7 @@
 #!/bin/sh
 # run.sh KERNEL TRINAS [defaults]: tests in an emulated host that page cache does not push guests into swap.
-# KERNEL is from test/kernel.sh, and TRINAS is a static build of the program. With "defaults", the commands of
-# trinas-memory.service are left out, and the test should fail. It needs neither root nor KVM.
+# KERNEL is from test/kernel.sh, and TRINAS is a static build of the program. With "defaults", the command of
+# trinas-memory.service is left out, and the test should fail. It needs neither root nor KVM.
 set -eu
 
 PATH=$PATH:/usr/sbin:/sbin
@@ -16,7 +16,8 @@ cp "$(command -v busybox)" "$root/bin"
 cp "$2" "$root/bin/trinas"
 cp test/swap/init.sh "$root/init"
 if [ "${3:-}" != defaults ]; then
-    sed -n 's/^ExecStart=//p' systemd/trinas-memory.service
+    install -D /dev/null "$root/usr/bin/pvesh" # the settings are for Proxmox
+    sed -n 's|^ExecStart=/usr||p' systemd/trinas-memory.service
 fi >"$root/settings"
 
 # The modules, numbered in the order in which they are loaded.

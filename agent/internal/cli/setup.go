@@ -89,7 +89,7 @@ func setupText(s control.Setup) string {
 	if s.Network != "" {
 		network = s.Network + ", " + network
 	}
-	return "\n" + storageText(s.Storage) + "Network:  " + network + "\n"
+	return "\n" + storageText(s.Storage) + "Network:  " + network + "\n" + kernelSettingsText(s.KernelSettings)
 }
 
 func storageText(s control.Storage) string {

@@ -294,6 +294,7 @@ func (d *daemon) serveGuests(beside context.Context, s *services) (failed <-chan
 	if node.IsWitness() {
 		return nil, d.closeListeners()
 	}
+	go d.applyKernelSettings() // the helper may hang with a disk, so nothing waits for it
 	d.keepInvitations(beside, node)
 	d.watchHA(beside, node)
 	if err := d.recordGrowth(beside, node); err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/reclaim"
 	"trinas/agent/internal/setup"
 	"trinas/replica"
 	"trinas/replica/disk"
@@ -57,6 +58,9 @@ func (d *daemon) plan(ctx context.Context, name, token string, r setup.Request) 
 func (d *daemon) inDataDir(dir string, create func() error) error {
 	former, files := d.config.DataDir, d.files
 	if dir == former {
+		if err := d.host().RenewAccess(); err != nil {
+			return unsuitableError{err}
+		}
 		return create()
 	}
 	lock, undo, err := d.host().Adopt(dir)
@@ -96,6 +100,17 @@ func (d *daemon) report(name string, p setup.Plan) control.Setup {
 		d.log.Warn("this node's set-up needs attention", "event", "setup-warning", "cause", warning)
 	}
 	return s
+}
+
+// applyKernelSettings is for a data node of a cluster.
+func (d *daemon) applyKernelSettings() {
+	helper, ok := dataHelper()
+	if !ok || len(reclaim.Pending("/")) == 0 {
+		return
+	}
+	if err := helper.KernelSettings(); err != nil {
+		d.log.Warn("this node's set-up needs attention", "event", "setup-warning", "cause", err.Error()+": see trinas check")
+	}
 }
 
 // checkNotMoved fails if trinas node move-data has taken the node away since the agent read its

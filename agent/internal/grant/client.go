@@ -55,6 +55,12 @@ func (c Client) ThinPool(device string) (thin.Status, error) {
 	return a.ThinPool, err
 }
 
+// KernelSettings has root start trinas-memory.service.
+func (c Client) KernelSettings() error {
+	_, _, err := c.ask(request{Do: "kernel-settings"})
+	return err
+}
+
 func (c Client) ask(r request) (a reply, file *os.File, err error) {
 	for range attempts {
 		if a, file, err = c.exchange(r); err == nil && a.Error != "" {

@@ -1,6 +1,7 @@
 package grant
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
@@ -16,13 +18,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/reclaim"
 	"trinas/agent/internal/thin"
 )
 
 // One connection carries one request and its reply, as JSON.
 type request struct {
 	// Do is "directory", "pool", "new-pool", "listen" for a socket that trinas.toml puts outside the
-	// runtime directory, or "thin-pool" for the status of the device whose name is in Path.
+	// runtime directory, "thin-pool" for the status of the device whose name is in Path, or "kernel-settings".
 	Do     string `json:"do"`
 	Path   string `json:"path"`
 	Create bool   `json:"create,omitempty"`
@@ -135,10 +138,21 @@ func (h *Helper) carryOut(r request, expose func(*os.File) error) (socket *os.Fi
 		return nil, h.giveDirectory(p, r, expose)
 	case r.isForPool():
 		return nil, h.givePool(p, r, expose)
+	case r.Do == "kernel-settings":
+		return nil, startKernelSettings()
 	case r.Do == "listen" && r.Path != "" && (r.Path == p.Config.Control.Socket || r.Path == p.Config.NBD.Socket):
 		return listen(p.root+r.Path, p.User)
 	}
 	return nil, fmt.Errorf("%.20q for %.200q is not among the requests of trinas-data.service", r.Do, r.Path)
+}
+
+func startKernelSettings() error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	if out, err := exec.CommandContext(ctx, "systemctl", "start", "--no-block", reclaim.Unit).CombinedOutput(); err != nil {
+		return fmt.Errorf("start %s: %w: %s", reclaim.Unit, err, out)
+	}
+	return nil
 }
 
 func (h *Helper) giveDirectory(p Policy, r request, expose func(*os.File) error) error {

@@ -111,6 +111,14 @@ func (h Host) grant(dir string, create bool) error {
 	return h.Grant(dir, create)
 }
 
+// RenewAccess gets access to a log device that was mounted in the data directory after the agent's start.
+func (h Host) RenewAccess() error {
+	if err := h.grant(h.Config.DataDir, false); err != nil {
+		return fmt.Errorf("data directory %s: %w", h.Config.DataDir, err)
+	}
+	return nil
+}
+
 // checkPath returns why the agent cannot keep data at a path, whatever is there.
 func (h Host) checkPath(dir string) error {
 	if !filepath.IsAbs(dir) || !utf8.ValidString(dir) || strings.ContainsFunc(dir, unicode.IsControl) {

@@ -15,6 +15,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/filesystem"
+	"trinas/agent/internal/reclaim"
 	"trinas/agent/internal/thin"
 	"trinas/replica"
 )
@@ -87,6 +88,9 @@ func (h Host) Describe(p Plan, corosync []string) control.Setup {
 		}
 	}
 	s.Warnings = append(s.Warnings, storageWarnings(s.Storage, p.witness)...)
+	if !p.witness {
+		s.KernelSettings = reclaim.Texts(reclaim.Settings(h.Machine.Root))
+	}
 	if s.OnCorosync && !p.witness {
 		s.Warnings = append(s.Warnings, corosyncWarning(s.Interface, len(corosync)))
 	}

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -63,7 +64,22 @@ func checkPorts(ctx context.Context, s Subject, h Host) []Finding {
 	for _, want := range wantedPorts(s) {
 		out = append(out, want.judge(s, h, open))
 	}
-	return append(out, checkRivals(ctx, s, h)...)
+	return slices.Concat(out, checkRivals(ctx, s, h), checkHostNFSServer(s, h))
+}
+
+const shareWithNFSServer = `follow "The host's own NFS server" in /usr/share/doc/trinas/docs/nfs-clients.md, or run systemctl disable --now nfs-kernel-server`
+
+// checkHostNFSServer finds one that trinas.socket keeps from starting. That also happens on a witness.
+func checkHostNFSServer(s Subject, h Host) []Finding {
+	isEnabled := func(link string) bool {
+		_, err := os.Lstat(filepath.Join(h.Root, "etc/systemd/system", link))
+		return err == nil
+	}
+	if !isEnabled("multi-user.target.wants/nfs-server.service") || !isEnabled("sockets.target.wants/trinas.socket") ||
+		!strings.HasSuffix(s.Config.NFS.Listen.String(), ":2049") {
+		return nil
+	}
+	return []Finding{portsCheck.warning("this host's NFS server and trinas both need port 2049, so one of them does not start", shareWithNFSServer)}
 }
 
 // checkRivals names another NFS server to which rpcbind sends this one's clients.
@@ -140,7 +156,7 @@ func (w wantedPort) free(pid int, name string) string {
 	case w.key == "nfs.portmap":
 		return `stop it, or set nfs.portmap = "off"`
 	case w.key == "nfs.listen" && pid == 0:
-		return "if it is the kernel's NFS server: systemctl disable --now nfs-kernel-server; else run this as root, or set nfs.listen"
+		return "if it is the kernel's NFS server, " + shareWithNFSServer + "; else run this as root, or set nfs.listen"
 	case pid == 0:
 		return "run this as root to see the process, or set " + w.key
 	}

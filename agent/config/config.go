@@ -1,7 +1,7 @@
 // Package config holds the agent's configuration keys, their defaults and their validation.
 //
-// It must never touch anything except the configuration file and the Choice beside it, and never
-// write the former. Every value is validated before the agent has any side effect.
+// It must never touch anything except the configuration file, the Choice beside it and nfsPortFile, and
+// writes only the Choice. Every value is validated before the agent has any side effect.
 //
 // Floor 1.
 package config
@@ -10,6 +10,8 @@ import (
 	"bytes"
 	_ "embed"
 	"fmt"
+	"os"
+	"path/filepath"
 	"time"
 )
 
@@ -260,9 +262,21 @@ func Load(path string, optional bool) (Config, error) {
 	return c, err
 }
 
+// nfsPortFile is the installed copy of systemd/nfs-port.conf.
+const nfsPortFile = "/etc/systemd/system/trinas.socket.d/nfs-port.conf"
+
+// defaultFor returns the defaults of a configuration file. The machine's own agent gives way to another NFS server.
+func defaultFor(path string) Config {
+	c := Default()
+	if _, err := os.Stat(nfsPortFile); err == nil && filepath.Clean(path) == Path {
+		c.NFS.Listen, c.NFS.Portmap = Addresses{"127.0.0.1:7375"}, PortmapOff
+	}
+	return c
+}
+
 // LoadFile is Load without the Choice, which the agent can write. Root's helpers use it.
 func LoadFile(path string, optional bool) (Config, error) {
-	c := Default()
+	c := defaultFor(path)
 	b, err := readFile(path, optional)
 	if err != nil {
 		return c, err

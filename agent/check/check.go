@@ -94,6 +94,7 @@ func probes(witness bool) (all []probe) {
 		{versionsCheck, checkVersions, checkVersions},
 		{portsCheck, checkPorts, checkPorts},
 		{fileSystemCheck, checkFileSystem, nil},
+		{fileSystemCheck, checkFstab, checkFstab},
 		{diskCheck, checkDisk, checkWitnessDisk},
 		{memoryCheck, checkMemory, nil},
 		{memoryCheck, checkReclaim, nil},

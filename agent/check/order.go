@@ -10,20 +10,39 @@ import (
 
 	"github.com/coreos/go-systemd/v22/unit"
 
+	"trinas/agent/internal/prepare"
 	"trinas/replica"
 )
+
+// directories returns those that may have a disk of their own.
+func (s Subject) directories() []string {
+	dirs := []string{s.Config.DataDir, filepath.Join(s.Config.DataDir, replica.LogDir)}
+	if s.Member != nil {
+		for _, p := range s.Member.Pools {
+			dirs = append(dirs, p.Path)
+		}
+	}
+	return dirs
+}
+
+// checkFstab finds the agent's disks that a boot would not find, or would wait long for.
+func checkFstab(_ context.Context, s Subject, h Host) (found []Finding) {
+	for _, dir := range s.directories() {
+		if problem, line := (prepare.Host{Machine: h.machine()}).CheckFstab(filepath.Clean(dir)); problem != "" {
+			found = append(found, fileSystemCheck.warning(dir+": "+problem,
+				"replace its line in /etc/fstab with the following one, and run systemctl daemon-reload and mount -a: "+line))
+		}
+	}
+	return found
+}
 
 // checkOrder finds the agent's disks that systemd would unmount while the agent runs. It touches none of them.
 func checkOrder(ctx context.Context, s Subject, h Host) (found []Finding) {
 	if _, err := os.Stat(filepath.Join(h.Root, "run/systemd/system")); err != nil || s.Member == nil {
 		return nil
 	}
-	dirs := []string{s.Config.DataDir, filepath.Join(s.Config.DataDir, replica.LogDir)}
-	for _, p := range s.Member.Pools {
-		dirs = append(dirs, p.Path)
-	}
 	seen := map[string]bool{"/": true}
-	for _, dir := range dirs {
+	for _, dir := range s.directories() {
 		m, mounted := h.mountOf(dir)
 		if !mounted || seen[m.Dir] {
 			continue

@@ -15,6 +15,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/prepare"
+	"trinas/agent/internal/reclaim"
 	"trinas/agent/internal/setup"
 	"trinas/agent/internal/term"
 	"trinas/agent/pve"
@@ -41,6 +42,9 @@ one. SOURCE is one of these:
   which is mounted with discards.
 - A ZFS pool, such as rpool. It gets datasets for the data and the log, with a quota and a
   reservation.
+
+It recommends only space that is shown to be local, this host's alone, and unused. It refuses the
+storage of a guest or of several hosts.
 
 The command shows its plan, and asks. It never erases a device that is in use or has a signature,
 and never shrinks or removes anything. A file system of trinas is only mounted, as "trinas node
@@ -114,21 +118,26 @@ type sourceListing struct {
 	Mounted     string           `json:"mounted,omitempty"` // the device that the directory has already
 	Recommended string           `json:"recommended,omitempty"`
 	Command     string           `json:"command,omitempty"`
+	// Better is a disk that needs the admin's decision: see its field next. Alternative then takes the place of Command.
+	Better      string `json:"better,omitempty"`
+	Alternative string `json:"alternative,omitempty"`
+	// RootFileSystem is its type, if it is the only place for a new node's data.
+	RootFileSystem string `json:"root_file_system,omitempty"`
 }
 
 func (c *cli) listSources(ctx context.Context, h setup.Host, f prepareFlags, r prepare.Request) error {
-	sources, err := prepare.This(pve.Dir(h.Config.PVE.Dir)).Sources(ctx)
+	sources, err := f.disks(h, r).Sources(ctx)
 	l := sourceListing{Sources: append([]prepare.Source{}, sources...), Dir: r.Dir}
-	if m, _ := h.Machine.MountOf(r.Dir); m.Dir == r.Dir {
+	ready, better := prepare.Recommend(sources, r.Purpose)
+	switch m, _ := h.Machine.MountOf(r.Dir); {
+	case m.Dir == r.Dir:
 		l.Mounted = m.Source
-	} else if l.Recommended = prepare.Recommend(sources, r.Purpose); l.Recommended != "" {
-		l.Command = "trinas prepare " + l.Recommended
-		if f.pool != "" {
-			l.Command += " --pool " + f.pool
-		}
-		if f.dir != "" {
-			l.Command += " --dir " + r.Dir
-		}
+	case better.Name != "":
+		l.Better, l.Alternative = better.Name, f.command(ready, r)
+	case ready.Name != "":
+		l.Recommended, l.Command = ready.Name, f.command(ready, r)
+	case err == nil && r.Purpose == prepare.ForData && !h.IsMember() && h.IsOnRoot(h.Config.DataDir):
+		l.RootFileSystem = m.Type
 	}
 	if err != nil {
 		err = fmt.Errorf("the list is incomplete: %w", err)
@@ -136,8 +145,35 @@ func (c *cli) listSources(ctx context.Context, h setup.Host, f prepareFlags, r p
 	return cmp.Or(c.print(term.Show(l, sourcesText)), err)
 }
 
+// arguments repeats the flags that choose the directory.
+func (f prepareFlags) arguments(dir string) (words string) {
+	if f.pool != "" {
+		words += " --pool " + f.pool
+	}
+	if f.dir != "" {
+		words += " --dir " + dir
+	}
+	return words
+}
+
+// command returns "" for the zero Source.
+func (f prepareFlags) command(s prepare.Source, r prepare.Request) string {
+	if s.Name == "" {
+		return ""
+	}
+	return "trinas prepare " + s.Name + f.arguments(r.Dir)
+}
+
+// disks returns the host, whose advice keeps the admin's flags.
+func (f prepareFlags) disks(h setup.Host, r prepare.Request) prepare.Host {
+	disks := prepare.This(pve.Dir(h.Config.PVE.Dir))
+	disks.Arguments = f.arguments(r.Dir)
+	return disks
+}
+
 func sourcesText(l sourceListing) string {
 	w := term.NewTable("SOURCE", "KIND", "SPACE", "MEDIA", "NOTE")
+	var next string
 	for _, s := range l.Sources {
 		media, note := "SSD", s.Model
 		if s.Removable {
@@ -147,6 +183,11 @@ func sourcesText(l sourceListing) string {
 		}
 		if s.Unusable != "" {
 			note = "unusable: " + s.Unusable
+		} else if s.Doubt != "" {
+			note = "not recommended: " + s.Doubt
+		}
+		if s.Name == l.Better {
+			next = s.Next
 		}
 		w.Printf("%s\t%s\t%s\t%s\t%s\n", s.Name, s.Kind, text.Bytes(s.FreeBytes), media, cmp.Or(note, "-"))
 	}
@@ -155,6 +196,14 @@ func sourcesText(l sourceListing) string {
 		w.Printf("\n%s is on %s already. For a further disk: trinas prepare --pool NAME\n", l.Dir, l.Mounted)
 	case l.Command != "":
 		w.Printf("\nRecommended: %s\n", l.Command)
+	case l.Better != "":
+		w.Printf("\n%s needs your decision: %s\n", l.Better, next)
+		if l.Alternative != "" {
+			w.Printf("To leave it as it is: %s\n", l.Alternative)
+		}
+	case l.RootFileSystem != "":
+		w.Printf("\nNone of these is recommended. Add a disk, or skip this step to share the root file system (%s).\n"+
+			"For that, run trinas init or trinas join with --data-dir %s, and give each volume a quota.\n", l.RootFileSystem, l.Dir)
 	default:
 		w.Printf("\nNone of these is recommended. Add a disk, or name one to see what it needs: trinas prepare SOURCE --dry-run\n")
 	}
@@ -168,14 +217,19 @@ type prepared struct {
 	DryRun  bool   `json:"dry_run"`
 	Changed bool   `json:"changed"`
 	Next    string `json:"next,omitempty"` // the command that puts the directory to use
+	// KernelSettings describes what the host gets when it joins a cluster.
+	KernelSettings []string `json:"kernel_settings,omitempty"`
 }
 
 func (c *cli) prepare(cmd *cobra.Command, h setup.Host, f prepareFlags, r prepare.Request) error {
-	plan, err := prepare.This(pve.Dir(h.Config.PVE.Dir)).Plan(cmd.Context(), r)
+	plan, err := f.disks(h, r).Plan(cmd.Context(), r)
 	if err != nil {
 		return err
 	}
 	result := prepared{Plan: plan, Pool: f.pool, DryRun: f.dryRun}
+	if !h.IsMember() { // on Proxmox, it may join as soon as it is prepared
+		result.KernelSettings = reclaim.Texts(reclaim.Settings(h.Machine.Root))
+	}
 	if f.dryRun {
 		return c.print(term.Show(result, preparePlanText))
 	}
@@ -255,10 +309,22 @@ func preparePlanText(p prepared) string {
 	if p.Exists {
 		b.WriteString("The file system exists, and keeps its data. After a reinstallation, trinas node resume comes next.\n")
 	}
+	if p.Erases {
+		fmt.Fprintf(&b, "This erases everything on %s.\n", p.Source.Name)
+	}
+	if s := p.HostSpace; s != nil {
+		b.WriteString("Free space, now and when this storage is full:\n")
+		fmt.Fprintf(&b, "  for the root file system: %s, then %s\n", text.Bytes(s.Root.BeforeBytes), text.Bytes(s.Root.AfterBytes))
+		fmt.Fprintf(&b, "  for local guests in %s: %s, then %s", p.Source.Name, text.Bytes(s.Source.BeforeBytes), text.Bytes(s.Source.AfterBytes))
+		if s.UsedBytes > 0 {
+			fmt.Fprintf(&b, " (%s are in use)", text.Bytes(s.UsedBytes))
+		}
+		b.WriteString("\n")
+	}
 	for _, warning := range p.Warnings {
 		fmt.Fprintf(&b, "Warning: %s.\n", warning)
 	}
-	return b.String()
+	return b.String() + kernelSettingsText(p.KernelSettings)
 }
 
 func preparedText(p prepared) string {

@@ -4,202 +4,123 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-	"syscall"
 )
 
-// This file decides whether a block device may be formatted.
+// This file reads the block devices, and how they are stacked.
 
 // device is an entry of lsblk.
 type device struct {
-	Path       string   `json:"name"`
-	Type       string   `json:"type"`
-	Bytes      uint64   `json:"size"`
-	Rotational bool     `json:"rota"`
-	ReadOnly   bool     `json:"ro"`
-	Removable  bool     `json:"rm"`
-	Transport  string   `json:"tran"`
-	Model      string   `json:"model"`
-	Serial     string   `json:"serial"`
-	PartType   string   `json:"parttype"`
-	Content    string   `json:"fstype"` // from udev, so it may be outdated
-	Label      string   `json:"label"`  // likewise
-	MountPoint string   `json:"mountpoint"`
-	Children   []device `json:"children"`
+	Path       string    `json:"name"`
+	KernelName string    `json:"kname"`
+	Type       string    `json:"type"`
+	Bytes      uint64    `json:"size"`
+	Rotational bool      `json:"rota"`
+	ReadOnly   bool      `json:"ro"`
+	Removable  bool      `json:"rm"`
+	Transport  string    `json:"tran"`
+	Model      string    `json:"model"`
+	Serial     string    `json:"serial"`
+	PartType   string    `json:"parttype"`
+	Content    string    `json:"fstype"` // from udev, so it may be outdated
+	MountPoint string    `json:"mountpoint"`
+	Children   []*device `json:"children"`
 
-	local  bool
-	parent *device
+	parents []*device // a RAID or a logical volume may have several
 }
 
-// localName excludes the devices of guests' disks, such as zvols, NBD, RBD and DRBD.
-var localName = regexp.MustCompile(`^/dev/((s|h|x?v)d[a-z]|(nvme|mmcblk|pmem|loop)\d|cciss)`)
-
 // devices lists each block device once.
-func (h Host) devices(ctx context.Context) (all []device, err error) {
-	var tree struct{ BlockDevices []device }
+func (h Host) devices(ctx context.Context) (all []*device, err error) {
+	var tree struct{ BlockDevices []*device }
 	err = h.query(ctx, &tree, "lsblk", "--json", "--bytes", "--paths",
-		"--output", "NAME,TYPE,SIZE,ROTA,RO,RM,TRAN,MODEL,SERIAL,PARTTYPE,FSTYPE,LABEL,MOUNTPOINT")
-	seen := map[string]bool{} // a RAID is below each of its disks
-	var add func(d device)
-	add = func(d device) {
-		if seen[d.Path] {
-			return
+		"--output", "NAME,KNAME,TYPE,SIZE,ROTA,RO,RM,TRAN,MODEL,SERIAL,PARTTYPE,FSTYPE,MOUNTPOINT")
+	seen := map[string]*device{}
+	var add func(d *device) *device
+	add = func(d *device) *device {
+		if known := seen[d.Path]; known != nil {
+			return known
 		}
-		seen[d.Path], all = true, append(all, d)
-		for _, child := range d.Children {
-			child.parent, child.Removable = &d, d.Removable
-			child.local = d.local && d.Type != "lvm" && child.Type != "mpath"
-			add(child)
+		seen[d.Path], all = d, append(all, d)
+		for i, child := range d.Children {
+			child = add(child)
+			d.Children[i], child.parents = child, append(child.parents, d)
 		}
+		return d
 	}
 	for _, d := range tree.BlockDevices {
-		d.local = localName.MatchString(d.Path) && !slices.Contains([]string{"iscsi", "fc", "fcoe", "tcp", "rdma"}, d.Transport)
-		d.Removable = d.Removable || d.Transport == "usb"
 		add(d)
 	}
 	return all, err
 }
 
-func (d device) source() Source {
-	s := Source{Name: d.Path, Kind: kindDevice, FreeBytes: d.Bytes, Model: strings.Join(strings.Fields(d.Model+" "+d.Serial), " ")}
-	s.storedOn(d)
-	return s
-}
-
-// sameDevice follows links such as those in /dev/disk.
-func sameDevice(a, b string) bool {
-	if !strings.HasPrefix(a, "/dev/") || !strings.HasPrefix(b, "/dev/") { // other paths may hang
-		return false
+// stack returns d, and all devices that it is stored on.
+func (d *device) stack() []*device {
+	all := []*device{d}
+	for _, parent := range d.parents {
+		all = append(all, parent.stack()...)
 	}
-	realA, _ := filepath.EvalSymlinks(a)
-	realB, _ := filepath.EvalSymlinks(b)
-	return cmp.Or(realA, a) == cmp.Or(realB, b)
+	return all
 }
 
-func findDevice(all []device, path string) (device, error) {
-	if i := slices.IndexFunc(all, func(d device) bool { return sameDevice(d.Path, path) }); i >= 0 {
+// tree returns all devices that are stored on d, and then d.
+func (d *device) tree() (all []*device) {
+	for _, child := range d.Children {
+		all = append(all, child.tree()...)
+	}
+	return append(all, d)
+}
+
+func (d *device) isMounted() bool { return d.MountPoint != "" }
+
+// realDevice follows links such as those in /dev/disk. Other paths may hang, so they are left alone.
+func realDevice(path string) string {
+	if !strings.HasPrefix(path, "/dev/") {
+		return path
+	}
+	real, _ := filepath.EvalSymlinks(path)
+	return cmp.Or(real, path)
+}
+
+func sameDevice(a, b string) bool {
+	return strings.HasPrefix(a, "/dev/") && realDevice(a) == realDevice(b)
+}
+
+func findDevice(all []*device, path string) (*device, error) {
+	real := realDevice(path)
+	if i := slices.IndexFunc(all, func(d *device) bool { return d.Path == real || d.KernelName == real || sameDevice(d.Path, real) }); i >= 0 {
 		return all[i], nil
 	}
-	return device{}, errors.New("it is not a block device: trinas prepare lists what this host offers")
+	return nil, errors.New("it is not a block device: trinas prepare lists what this host offers")
 }
 
-// signature is an entry of wipefs: a file system, a partition table, or the label of a RAID, LVM or ZFS.
-type signature struct{ Type, Label, UUID string }
-
-func (s signature) isOurs() bool {
-	return strings.HasPrefix(s.Label, "trinas") && plainName.MatchString(s.Label) && slices.Contains([]string{"ext4", "xfs", "btrfs"}, s.Type)
+// sysDir returns a device's directory in sysfs.
+func (h Host) sysDir(d *device) string {
+	name := strings.ReplaceAll(strings.TrimPrefix(d.KernelName, "/dev/"), "/", "!")
+	return filepath.Join(h.Machine.Root, "sys/class/block", name)
 }
 
-func (h Host) signatures(ctx context.Context, path string) ([]signature, error) {
-	var found struct{ Signatures []signature }
-	err := h.query(ctx, &found, "wipefs", "--no-act", "--json", "--output", "TYPE,LABEL,UUID", path)
-	return found.Signatures, err
+// attribute reads a file of sysfs. It returns "" for a missing one.
+func attribute(dir, name string) string {
+	value, _ := os.ReadFile(dir + "/" + name)
+	return strings.TrimSpace(string(value))
 }
 
-// linuxPartTypes are the partition types for a Linux file system. Other types stand for a use, even without a
-// signature.
-var linuxPartTypes = []string{"", "0x83", "0fc63daf-8483-4772-8e79-3d69d8477de4"}
-
-// checkBlank returns why a disk or a partition must not be formatted.
-func (h Host) checkBlank(ctx context.Context, d device) error {
-	switch {
-	case d.Type == "lvm":
-		return errors.New("it is a logical volume: name its volume group or its thin pool, to get a new one")
-	case !slices.Contains(linuxPartTypes, d.PartType):
-		return fmt.Errorf("its partition type is %s, and not that of a Linux file system: choose another source", d.PartType)
-	case d.Type == "part" && d.parent.Content != "":
-		return fmt.Errorf("its disk has the signature %s: choose another source", d.parent.Content)
-	}
-	if err := h.checkUnused(d); err != nil {
-		return err
-	}
-	return h.checkUnsigned(ctx, d.Path)
+// startBytes returns the offset of a partition.
+func (h Host) startBytes(d *device) uint64 {
+	sectors, _ := strconv.ParseUint(attribute(h.sysDir(d), "start"), 10, 64) // other devices have none
+	return sectors * 512
 }
 
-const resumeAdvice = "if it holds a node of trinas, mount it and run trinas node resume"
-
-func (h Host) checkUnsigned(ctx context.Context, path string) error {
-	found, err := h.signatures(ctx, path)
-	switch {
-	case err != nil || len(found) == 0:
-		return err
-	case len(found) == 1 && found[0].isOurs():
-		return fmt.Errorf("it has the file system %s: to mount that, use --dir /srv/%[1]s; after a reinstallation, trinas node resume comes next",
-			found[0].Label)
-	}
-	return fmt.Errorf("it has the signature %s: %s; if none of its data is needed, erase it with wipefs --all %s", found[0].Type, resumeAdvice, path)
+// identity differs if a name has passed to another disk. The kernel's sequence number covers disks without a serial number.
+type identity struct {
+	path, model, serial, sequence string
+	startBytes, sizeBytes         uint64
 }
 
-// checkUnused returns an error if the kernel, a program or a guest uses a device, or if it cannot be read.
-func (h Host) checkUnused(d device) error {
-	switch {
-	case d.ReadOnly:
-		return errors.New("it is read-only: choose another source")
-	case d.MountPoint != "":
-		return fmt.Errorf("it is in use as %s: choose another source; if it holds a node of trinas, run trinas node resume", d.MountPoint)
-	case len(d.Children) > 0:
-		return fmt.Errorf("it contains %s: trinas prepare lists the blank partitions and the free space", d.Children[0].Path)
-	}
-	paths := []string{d.Path}
-	if d.Type == "part" {
-		paths = append(paths, d.parent.Path)
-	}
-	isThis := func(path string) bool {
-		return slices.ContainsFunc(paths, func(p string) bool { return sameDevice(p, path) })
-	}
-	if err := cmp.Or(h.checkGuests(isThis), h.checkWriters(isThis)); err != nil {
-		return err
-	}
-	// O_EXCL also finds mounts in other namespaces, and lazily unmounted ones (open(2)).
-	f, err := os.OpenFile(d.Path, os.O_RDONLY|syscall.O_EXCL, 0)
-	if errors.Is(err, syscall.EBUSY) {
-		return errors.New("the kernel uses it: choose another source")
-	}
-	if err == nil {
-		defer f.Close()
-		_, err = io.CopyN(io.Discard, f, 1<<20) // wipefs reports no signature where it cannot read
-	}
-	if err != nil {
-		return fmt.Errorf("it cannot be read: %w; see journalctl -k", err)
-	}
-	return nil
-}
-
-var devicePath = regexp.MustCompile(`/dev/[^,\s]+`)
-
-// checkGuests finds a disk that is passed through to a guest. An encrypted one may have no signature.
-func (h Host) checkGuests(isThis func(path string) bool) error {
-	if h.Proxmox == "" {
-		return nil
-	}
-	guests, err := h.Proxmox.GuestConfigs(0)
-	if err != nil {
-		return fmt.Errorf("the guests' configurations cannot be read: %w; see pvecm status", err)
-	}
-	for _, g := range guests {
-		if strings.EqualFold(g.Node, h.Name) && slices.ContainsFunc(devicePath.FindAllString(string(g.Text), -1), isThis) {
-			return fmt.Errorf("guest %d has it in its configuration: choose another source", g.VMID)
-		}
-	}
-	return nil
-}
-
-// checkWriters finds programs such as QEMU, which open a device without O_EXCL. Readers such as udev do not count.
-func (h Host) checkWriters(isThis func(path string) bool) error {
-	links, _ := filepath.Glob(filepath.Join(h.Machine.Root, "proc/[0-9]*/fd/*")) // the pattern is valid
-	for _, link := range links {
-		if target, _ := os.Readlink(link); !isThis(target) {
-			continue
-		}
-		if info, err := os.Lstat(link); err == nil && info.Mode()&0o200 != 0 { // proc_pid_fd(5)
-			return fmt.Errorf("process %s has it open for writing: choose another source", filepath.Base(filepath.Dir(filepath.Dir(link))))
-		}
-	}
-	return nil
+func (h Host) identify(d *device) identity {
+	return identity{d.Path, d.Model, d.Serial, attribute(h.sysDir(d), "diskseq"), h.startBytes(d), d.Bytes}
 }

@@ -35,7 +35,8 @@ func (p *planner) mkfs(args ...string) Step {
 	return p.command(append([]string{"mkfs.ext4", "-b", "4096", "-m", "0", "-L", p.label()}, args...)...)
 }
 
-func (p *planner) onDevice(ctx context.Context, d device) error {
+// onDevice plans for a disk or a partition. content is why it must not be formatted.
+func (p *planner) onDevice(ctx context.Context, d *device, content error) error {
 	if p.request.SizeBytes != 0 {
 		return errors.New("a device is used whole: leave out --size, or name a partition")
 	}
@@ -43,39 +44,48 @@ func (p *planner) onDevice(ctx context.Context, d device) error {
 	if err != nil {
 		return err
 	}
-	if p.SizeBytes, p.Exists = d.Bytes, exists; !exists || d.Type == "lvm" {
-		own.UUID = uuid.NewString()
-		if err := p.formatDevice(ctx, d, own.UUID); err != nil {
+	source := "UUID=" + own.UUID
+	switch p.SizeBytes, p.Exists = d.Bytes, exists && d.Type != "lvm"; {
+	case p.Exists && hasZFSLabel(d.Path):
+		source = stablePath(d.Path)
+	case p.Exists:
+	case content != nil:
+		return content
+	case d.Bytes < minBytes:
+		return fmt.Errorf("it has only %s: choose a source with at least %s", text.Bytes(d.Bytes), text.Bytes(minBytes))
+	default:
+		source = "UUID=" + p.formatDevice(d)
+	}
+	return p.mount(d, fstabEntry{source: source, fsType: own.Type})
+}
+
+// formatDevice returns the new file system's UUID.
+func (p *planner) formatDevice(d *device) (id string) {
+	id, p.Erases = uuid.NewString(), true
+	step := p.mkfs("-U", id, d.Path)
+	mkfs := step.do
+	step.do = func(ctx context.Context) error {
+		if err := eraseEdges(d); err != nil {
 			return err
 		}
+		return mkfs(ctx)
 	}
-	return p.mount(d, fstabEntry{source: "UUID=" + own.UUID, fsType: own.Type})
+	p.Steps = append(p.Steps, step)
+	return id
 }
 
-func (p *planner) formatDevice(ctx context.Context, d device, id string) error {
-	if err := p.host.checkBlank(ctx, d); err != nil {
-		return err
-	}
-	if d.Bytes < minBytes {
-		return fmt.Errorf("it has only %s: choose a source with at least %s", text.Bytes(d.Bytes), text.Bytes(minBytes))
-	}
-	p.rechecks = append(p.rechecks, func(ctx context.Context) error { return p.host.checkBlank(ctx, d) })
-	p.Steps = append(p.Steps, p.mkfs("-U", id, d.Path))
-	return nil
-}
-
-// mount adds the steps that mount a device now and at every boot. With nofail, the host also boots without it.
-func (p *planner) mount(d device, e fstabEntry) error {
-	mounted, err := p.isMounted(d.Path, p.Dir)
+// mount adds the steps that mount a device now and at every boot.
+func (p *planner) mount(d *device, e fstabEntry) error {
+	mounted, err := p.host.isMounted(d.Path, p.Dir)
 	if err == nil && !mounted && p.Exists {
-		err = p.host.checkUnused(d)
+		err = checkIdle(d)
 	}
 	if err != nil {
 		return err
 	}
-	e.dir, e.options = p.Dir, append(e.options, "nofail", "x-systemd.before=trinas.service")
+	e.dir, e.options = p.Dir, append(e.options, bootOptions(e.source)...)
 	isThis := func(source string) bool {
-		return source == e.source || source == "LABEL="+p.label() || sameDevice(source, d.Path)
+		return source == e.source || source == "LABEL="+p.label() || sameDevice(pathOf(source), d.Path)
 	}
 	if err := p.editFstab(&e, isThis); err != nil {
 		return err

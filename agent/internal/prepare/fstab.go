@@ -24,6 +24,13 @@ func (e fstabEntry) String() string {
 	return fmt.Sprintf("%s %s %s %s 0 2", e.source, e.dir, e.fsType, strings.Join(e.options, ","))
 }
 
+// lacks returns those of the options that e does not have. The admin's own timeout counts as ours.
+func (e fstabEntry) lacks(options []string) []string {
+	return slices.DeleteFunc(slices.Clone(options), func(o string) bool {
+		return slices.Contains(e.options, o) || isDeviceTimeout(o) && slices.ContainsFunc(e.options, isDeviceTimeout)
+	})
+}
+
 func parseEntry(line string) (e fstabEntry, ok bool) {
 	f := strings.Fields(line)
 	if len(f) < 2 || strings.HasPrefix(f[0], "#") {
@@ -46,7 +53,7 @@ func withEntry(fstab, dir string, want *fstabEntry, isThis func(source string) b
 			return "", nil, fmt.Errorf("/etc/fstab mounts %s at %s: remove that line, or name another directory with --dir", e.source, e.dir)
 		case e.dir == dir:
 			if want != nil && isThis(e.source) && e.fsType == want.fsType {
-				missing := slices.DeleteFunc(slices.Clone(want.options), func(o string) bool { return slices.Contains(e.options, o) })
+				missing := e.lacks(want.options)
 				if len(missing) == 0 && e.source == want.source {
 					want = nil
 					break

@@ -1,6 +1,7 @@
 // Package prepare creates and mounts a file system for a data directory, a pool or a log: on a blank device,
 // in a volume group or a thin pool, or in a ZFS pool. It uses the system's own programs.
 //
+// It recommends only space that is shown to be local, this host's alone, and unused (evidence.go).
 // A plan has only the steps that are still missing, so a second run completes an interrupted one.
 //
 // It must never write to a device that is in use or has a signature, never shrink or remove anything, and never
@@ -29,6 +30,8 @@ type Host struct {
 	Machine filesystem.Machine
 	Proxmox pve.Dir // has the guests' configurations; may be ""
 	Name    string  // of this host in Proxmox
+	// Arguments ends each trinas prepare in an advice, as in " --pool hdd".
+	Arguments string
 }
 
 // This returns the machine that the program runs on.

@@ -20,6 +20,7 @@ type physicalVolume struct {
 	Path      string `json:"pv_name"`
 	Group     string `json:"vg_name"`
 	FreeBytes uint64 `json:"vg_free,string"`
+	Shared    string `json:"vg_shared"` // not empty with lvmlockd
 }
 
 // logicalVolume is an entry of lvs.
@@ -50,58 +51,70 @@ func (h Host) askLVM(ctx context.Context, program, fields string) (lvmReport, er
 	return out.Report[0], err
 }
 
-func (h Host) logicalVolumes(ctx context.Context) ([]logicalVolume, error) {
-	report, err := h.askLVM(ctx, "lvs", "vg_name,lv_name,lv_layout,lv_size,vg_extent_size,data_percent,pool_lv,lv_tags,discards")
-	return report.LV, err
-}
-
-// lvmSources lists the volume groups and the thin pools.
-func (h Host) lvmSources(ctx context.Context, devices []device) ([]Source, error) {
-	report, err := h.askLVM(ctx, "pvs", "pv_name,vg_name,vg_free")
-	if len(report.PV) == 0 {
-		return nil, err
+// readLVM adds the volume groups and the thin pools.
+func (s *survey) readLVM(ctx context.Context) error {
+	physical, err := s.askLVM(ctx, "pvs", "pv_name,vg_name,vg_free,vg_shared")
+	if len(physical.PV) == 0 {
+		return err
 	}
-	var all []Source
-	groups := map[string]int{} // indexes in all
-	for _, pv := range report.PV {
+	groups := map[string]int{} // indexes in s.shared
+	for _, pv := range physical.PV {
 		if pv.Group == "" {
 			continue
 		}
 		if _, known := groups[pv.Group]; !known {
-			groups[pv.Group], all = len(all), append(all, Source{Name: pv.Group, Kind: kindGroup, FreeBytes: pv.FreeBytes})
+			groups[pv.Group], s.shared = len(s.shared), append(s.shared, s.newGroup(pv))
 		}
-		group := &all[groups[pv.Group]]
-		d, missing := findDevice(devices, pv.Path)
-		if group.storedOn(d); missing != nil {
-			group.Unusable = "one of its disks is missing"
-		} else if strings.HasPrefix(pv.Group, "ceph-") {
-			group.Unusable = "it belongs to Ceph"
-		}
+		s.addPhysicalVolume(&s.shared[groups[pv.Group]], pv.Path)
 	}
-	volumes, err := h.logicalVolumes(ctx)
-	for _, lv := range volumes {
+	logical, err := s.askLVM(ctx, "lvs", "vg_name,lv_name,lv_layout,lv_size,vg_extent_size,data_percent,pool_lv,lv_tags,discards")
+	s.volumes = logical.LV
+	for _, lv := range s.volumes {
 		if i, known := groups[lv.Group]; known && lv.Layout == "thin,pool" {
-			all = append(all, thinSource(all[i], lv))
+			s.shared = append(s.shared, thinPool(s.shared[i], lv))
 		}
 	}
-	return all, err
+	return err
 }
 
-func thinSource(group Source, pool logicalVolume) Source {
-	s := group
-	s.Name, s.Kind, s.FreeBytes, s.ignoresDiscards = pool.Group+"/"+pool.Name, kindThin, 0, pool.Discards == "ignore"
-	if used, err := strconv.ParseFloat(pool.UsedPercent, 64); err == nil {
-		s.FreeBytes = uint64(float64(pool.Bytes) * (100 - used) / 100)
-	} else {
-		s.Unusable = "it is not active (see lvchange --activate y)"
+func (s *survey) newGroup(pv physicalVolume) candidate {
+	shared, isStorage := s.use.VolumeGroups[pv.Group]
+	c := candidate{Source: Source{Name: pv.Group, Kind: kindGroup, FreeBytes: pv.FreeBytes}, isOwn: isStorage, isShared: shared || pv.Shared != ""}
+	if strings.HasPrefix(pv.Group, "ceph-") {
+		c.Unusable = "it belongs to Ceph"
 	}
-	return s
+	return c
 }
 
-func (p *planner) inLVM(ctx context.Context, devices []device) error {
+func (s *survey) addPhysicalVolume(group *candidate, path string) {
+	d, missing := findDevice(s.devices, path)
+	if missing != nil {
+		group.Unusable = "one of its disks is missing"
+		return
+	}
+	group.members = append(group.members, d)
+	root, _ := s.Machine.MountOf("/")
+	for _, volume := range d.tree() {
+		group.isOwn, group.hasRoot = group.isOwn || volume.isMounted(), group.hasRoot || sameDevice(root.Source, volume.Path)
+	}
+}
+
+func thinPool(group candidate, pool logicalVolume) candidate {
+	c := group
+	c.Name, c.Kind, c.FreeBytes, c.ignoresDiscards = pool.Group+"/"+pool.Name, kindThin, 0, pool.Discards == "ignore"
+	if used, err := strconv.ParseFloat(pool.UsedPercent, 64); err == nil {
+		c.FreeBytes = uint64(float64(pool.Bytes) * (100 - used) / 100)
+		c.usedBytes = pool.Bytes - c.FreeBytes
+	} else {
+		c.Unusable = "it is not active (see lvchange --activate y)"
+	}
+	return c
+}
+
+func (p *planner) inLVM(ctx context.Context, s *survey) error {
 	group, pool, isThin := strings.Cut(p.Source.Name, "/")
 	path := "/dev/" + group + "/" + p.request.name()
-	volumes, err := p.host.logicalVolumes(ctx)
+	volumes, err := s.volumes, s.lvmErr
 	if err != nil {
 		return err
 	}
@@ -109,8 +122,13 @@ func (p *planner) inLVM(ctx context.Context, devices []device) error {
 	if isThin {
 		entry.options = []string{"discard"}
 	}
-	d, inactive := findDevice(devices, path)
-	if d.Path = path; inactive == nil {
+	d, inactive := findDevice(s.devices, path)
+	if inactive != nil {
+		d = &device{Path: path}
+	} else {
+		if user := s.otherUser(d); user != "" {
+			return refuse("%s", user)
+		}
 		own, exists, err := p.ownFileSystem(ctx, path)
 		if err != nil {
 			return err
@@ -136,6 +154,7 @@ func (p *planner) createVolume(isThin bool) (err error) {
 	if p.SizeBytes, err = sizeIn(p.Source, p.request.SizeBytes); err != nil {
 		return err
 	}
+	p.HostSpace = p.hostSpace()
 	size := "--size"
 	if isThin {
 		size = "--virtualsize"
@@ -173,10 +192,30 @@ func (p *planner) formatVolume(path string) {
 		if _, exists, err := p.ownFileSystem(ctx, path); exists || err != nil {
 			return err
 		}
-		if err := errors.Join(p.host.checkUnused(device{Path: path}), p.host.checkUnsigned(ctx, path)); err != nil {
+		d, err := p.host.blankVolume(ctx, path)
+		if err == nil {
+			err = eraseEdges(d)
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 		return mkfs(ctx)
 	}
 	p.Steps = append(p.Steps, step)
+}
+
+// blankVolume returns the device of a logical volume, unless that has a user or a signature.
+func (h Host) blankVolume(ctx context.Context, path string) (*device, error) {
+	s, err := h.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	d, err := findDevice(s.devices, path)
+	if err != nil {
+		return nil, err
+	}
+	if user := s.otherUser(d); user != "" {
+		return nil, refuse("%s", user)
+	}
+	return d, errors.Join(checkIdle(d), s.checkUnsigned(ctx, d))
 }

@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"trinas/replica/disk"
 )
 
 // Purpose is the use of a new file system.
@@ -52,9 +54,25 @@ type Plan struct {
 	Exists    bool     `json:"exists"` // the file system is there already, and keeps its content
 	Steps     []Step   `json:"steps"`
 	Warnings  []string `json:"warnings"`
+	Erases    bool     `json:"erases"` // the source is a device, and loses all its content
+	// HostSpace is set if the plan takes space from a volume group or a pool.
+	HostSpace *HostSpace `json:"host_space,omitempty"`
 
-	// rechecks run before the first step, because the question may have waited for hours.
-	rechecks []func(context.Context) error
+	host    Host
+	request Request
+}
+
+// HostSpace is what the rest of the host has, now and when the new file system is full.
+type HostSpace struct {
+	UsedBytes uint64 `json:"used_bytes"` // in a thin pool or a ZFS pool
+	Source    Change `json:"source_free"`
+	Root      Change `json:"root_free"`
+}
+
+// Change is an amount of space before and after a plan.
+type Change struct {
+	BeforeBytes uint64 `json:"before_bytes"`
+	AfterBytes  uint64 `json:"after_bytes"`
 }
 
 // Step is one change to the host.
@@ -66,11 +84,7 @@ type Step struct {
 }
 
 // planner builds one Plan.
-type planner struct {
-	host    Host
-	request Request
-	Plan
-}
+type planner struct{ Plan }
 
 // Plan examines the host, and changes nothing.
 func (h Host) Plan(ctx context.Context, r Request) (Plan, error) {
@@ -78,7 +92,7 @@ func (h Host) Plan(ctx context.Context, r Request) (Plan, error) {
 		return Plan{}, fmt.Errorf("directory %q: it may have up to 100 letters, digits and the characters _./-; choose another with --dir", r.Dir)
 	}
 	return bounded(ctx, func(ctx context.Context) (Plan, error) {
-		p := planner{host: h, request: r, Plan: Plan{Dir: r.Dir, Steps: []Step{}, Warnings: []string{}}}
+		p := planner{Plan{host: h, request: r, Dir: r.Dir, Steps: []Step{}, Warnings: []string{}}}
 		if err := p.build(ctx); err != nil {
 			return Plan{}, fmt.Errorf("cannot prepare %s: %w", r.Source, err)
 		}
@@ -87,37 +101,50 @@ func (h Host) Plan(ctx context.Context, r Request) (Plan, error) {
 }
 
 func (p *planner) build(ctx context.Context) error {
-	devices, err := p.host.devices(ctx)
+	s, err := p.host.survey(ctx)
 	if err != nil {
 		return err
 	}
 	if filepath.IsAbs(p.request.Source) {
-		d, err := findDevice(devices, p.request.Source)
-		if err == nil {
-			err = p.use(d.source())
-		}
+		d, err := findDevice(s.devices, p.request.Source)
 		if err != nil {
 			return err
 		}
-		return p.onDevice(ctx, d)
+		source, content := s.deviceSource(ctx, d)
+		if err := p.use(source); err != nil {
+			return err
+		}
+		return p.onDevice(ctx, d, content)
 	}
-	all, err := p.host.sharedSources(ctx, devices)
-	i := slices.IndexFunc(all, func(s Source) bool { return s.Name == p.request.Source })
+	i := slices.IndexFunc(s.shared, func(c candidate) bool { return c.Name == p.request.Source })
 	if i < 0 {
-		return cmp.Or(err, errors.New("it is no device, volume group, thin pool or ZFS pool: trinas prepare lists what this host offers"))
+		return cmp.Or(s.lvmErr, s.zfsErr, errors.New("it is no device, volume group, thin pool or ZFS pool: trinas prepare lists what this host offers"))
 	}
-	if err := p.use(all[i]); err != nil {
+	if err := p.use(s.judge(s.shared[i])); err != nil {
 		return err
 	}
 	if p.Source.Kind == kindZFS {
 		return p.inZFS(ctx)
 	}
-	return p.inLVM(ctx, devices)
+	return p.inLVM(ctx, s)
+}
+
+func (p *planner) hostSpace() *HostSpace {
+	left := p.Source.FreeBytes - p.SizeBytes
+	root, _ := disk.OS(p.host.Machine.Root).Space() // statfs does not fail for the root
+	space := &HostSpace{p.Source.usedBytes, Change{p.Source.FreeBytes, left}, Change{root.FreeBytes, root.FreeBytes}}
+	if p.Source.Kind == kindZFS && p.Source.hasRoot {
+		space.Root.AfterBytes = min(root.FreeBytes, left)
+	}
+	return space
 }
 
 func (p *planner) use(s Source) error {
 	if p.Source = s; s.Unusable != "" {
-		return fmt.Errorf("%s: choose another source", s.Unusable)
+		return refuse("%s", s.Unusable)
+	}
+	if s.Doubt != "" {
+		p.Warnings = append(p.Warnings, s.Name+" is not recommended: "+s.Doubt)
 	}
 	if s.Rotational && p.request.Purpose != ForPool {
 		p.Warnings = append(p.Warnings, s.Name+" is on a hard disk, and every write of a guest waits for the log there: prefer an SSD, and add hard disks with --pool")
@@ -134,15 +161,6 @@ func (p *planner) command(words ...string) Step {
 }
 
 func (p *planner) add(words ...string) { p.Steps = append(p.Steps, p.command(words...)) }
-
-// isMounted is Host.isMounted, whose refusal also applies to the run.
-func (p *planner) isMounted(source, dir string) (bool, error) {
-	p.rechecks = append(p.rechecks, func(context.Context) error {
-		_, err := p.host.isMounted(source, dir)
-		return err
-	})
-	return p.host.isMounted(source, dir)
-}
 
 // isMounted reports whether a device or a dataset is mounted at dir. It refuses a directory that has anything else.
 func (h Host) isMounted(source, dir string) (bool, error) {
@@ -163,12 +181,22 @@ func (h Host) isMounted(source, dir string) (bool, error) {
 	return false, nil
 }
 
+// recheck examines the host again, because the question may have waited for hours.
+func (p Plan) recheck(ctx context.Context) error {
+	if len(p.Steps) == 0 {
+		return nil
+	}
+	now, err := p.host.Plan(ctx, p.request)
+	if err == nil && (!slices.Equal(now.Source.identities, p.Source.identities) || now.Source.Doubt != p.Source.Doubt || now.Exists != p.Exists) {
+		return fmt.Errorf("cannot prepare %s: its disk or its content has changed since the plan: run trinas prepare again", p.Source.Name)
+	}
+	return err
+}
+
 // Run carries out the steps. When ctx ends, it completes the current one.
 func (p Plan) Run(ctx context.Context) error {
-	for _, check := range p.rechecks {
-		if err := check(ctx); err != nil {
-			return fmt.Errorf("cannot prepare %s: %w", p.Source.Name, err)
-		}
+	if err := p.recheck(ctx); err != nil {
+		return err
 	}
 	for i, step := range p.Steps {
 		err := ctx.Err()

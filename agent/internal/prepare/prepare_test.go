@@ -2,10 +2,8 @@ package prepare
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -34,7 +32,7 @@ func newLoopHost(t *testing.T) *loopHost {
 		}
 		return run(ctx, name, args...)
 	}
-	h.shell("mkdir -p etc pve/nodes/n1/qemu-server; ln -s /proc proc; truncate -s 4G disk")
+	h.shell("mkdir -p etc pve/nodes/n1/qemu-server; ln -s /proc /sys .; truncate -s 4G disk")
 	out, err := run(t.Context(), "losetup", "--find", "--show", top+"/disk")
 	if err != nil {
 		need.Unavailable(t, "no loop device: %v", err)
@@ -123,6 +121,50 @@ func TestPlan_NeverErases(t *testing.T) {
 	}
 }
 
+// Goal: the plan warns of data without a signature, wherever a sample finds it.
+func TestPlan_UnknownData(t *testing.T) {
+	for _, place := range []string{"seek=0 count=1", "seek=2047 count=2", "seek=4095 count=1"} {
+		h := newLoopHost(t)
+		early := h.plan()
+		h.shell("yes | dd of=$DISK bs=1M iflag=fullblock conv=fsync " + place)
+		if p := h.plan(); !p.Erases || !strings.Contains(p.Source.Doubt, "data of an unknown kind") {
+			t.Errorf("%s: %+v", place, p)
+		}
+		if err := early.Run(t.Context()); err == nil {
+			t.Errorf("%s: the plan for a blank disk has erased data", place)
+		}
+	}
+}
+
+// Goal: a disk that has taken the name of the planned one is not formatted, even if it looks the same.
+func TestPlan_OtherDisk(t *testing.T) {
+	h := newLoopHost(t)
+	early := h.plan()
+	h.shell("truncate -s 4G other")
+	other := strings.TrimSpace(h.shell("losetup --find --show other"))
+	defer h.shell("losetup --detach " + other)
+	h.shell("rm sys; mkdir -p sys/class/block; ln -s /sys/class/block/" + strings.TrimPrefix(other, "/dev/") + " sys/class/block/${DISK#/dev/}")
+	if err := early.Run(t.Context()); err == nil || h.shell("wipefs $DISK") != "" {
+		t.Errorf("the other disk was formatted: %v", err)
+	}
+}
+
+// Goal: the lines of release 0.7.0 get a timeout, and a former ZFS disk is named without its UUID. The new lines work.
+func TestCheckFstab(t *testing.T) {
+	h := newLoopHost(t)
+	h.shell(`mkfs.ext4 -q $DISK; echo "UUID=$(blkid -po value -s UUID $DISK) $PWD/trinas ext4 nofail,` + beforeAgent + `" >etc/fstab`)
+	for _, want := range []string{"wait for 90 s", "former ZFS pool", ""} {
+		problem, line := h.CheckFstab(h.request.Dir)
+		if !strings.Contains(problem, want) || (line == "") != (want == "") {
+			t.Fatalf("got %q and %q, want %q", problem, line, want)
+		}
+		if line != "" {
+			h.shell("printf '%s\n' '" + line + "' >etc/fstab; mount --mkdir --fstab etc/fstab $PWD/trinas && umount trinas")
+			h.shell(`printf '\0\0\0\11pool_guid\0\0\0' | dd of=$DISK bs=1k seek=4194064 conv=fsync`)
+		}
+	}
+}
+
 // Goal: no mount hides files, not even those that appear after the plan.
 func TestPlan_NeverHidesFiles(t *testing.T) {
 	h := newLoopHost(t)
@@ -159,12 +201,14 @@ func TestFstab(t *testing.T) {
 	}
 }
 
-// Goal: the log gets an SSD, and a pool a disk of its own. Small, removable and unusable sources do not win.
+// Goal: the log gets an SSD, and a pool a disk of its own. Small, removable and doubtful sources do not win. A large
+// used disk is left to the admin.
 func TestRecommend(t *testing.T) {
 	installer := []Source{
 		{Name: "pve", Kind: kindGroup, FreeBytes: 16 << 30},
 		{Name: "pve/data", Kind: kindThin, FreeBytes: 800 << 30},
 		{Name: "usb", Kind: kindDevice, FreeBytes: 8 << 40, Removable: true},
+		{Name: "guest-vg", Kind: kindGroup, FreeBytes: 8 << 40, Doubt: "it is not mounted"},
 		{Name: "used", Kind: kindDevice, FreeBytes: 8 << 40, Unusable: "it is in use"},
 	}
 	for _, c := range []struct {
@@ -174,37 +218,18 @@ func TestRecommend(t *testing.T) {
 		{Source{FreeBytes: 8 << 30}, "pve/data", "pve/data"},
 		{Source{FreeBytes: 500 << 30}, "disk", "disk"},
 		{Source{FreeBytes: 4 << 40, Rotational: true}, "pve/data", "disk"},
+		{Source{Unusable: "used", Next: "erase", offerBytes: 900 << 30}, "disk or pve/data", "disk or pve/data"},
+		{Source{Doubt: "data", Next: "erase", offerBytes: 4 << 40, Rotational: true}, "pve/data", "disk or pve/data"},
+		{Source{Doubt: "data", Next: "erase", offerBytes: 120 << 30}, "pve/data", "pve/data"},
 	} {
 		c.disk.Name, c.disk.Kind = "disk", kindDevice
 		all := append([]Source{c.disk}, installer...)
-		if data, pool := Recommend(all, ForData), Recommend(all, ForPool); data != c.data || pool != c.pool {
+		choice := func(purpose Purpose) string {
+			ready, better := Recommend(all, purpose)
+			return strings.TrimPrefix(better.Name+" or "+ready.Name, " or ")
+		}
+		if data, pool := choice(ForData), choice(ForPool); data != c.data || pool != c.pool {
 			t.Errorf("%+v: %s for the data, and %s for a pool", c.disk, data, pool)
-		}
-	}
-}
-
-// Goal: a volume group on a SAN or in a guest's disk is not offered, and a failing program leaves the rest of the list.
-func TestSources_NotLocal(t *testing.T) {
-	var h Host
-	h.Machine.Root = filepath.Join(t.TempDir(), "none")
-	h.Machine.Run = func(_ context.Context, name string, _ ...string) ([]byte, error) {
-		switch name {
-		case "lsblk":
-			return []byte(`{"blockdevices": [{"name": "/dev/sdx", "tran": "iscsi"}, {"name": "/dev/zd0"},
-				{"name": "/dev/sdy", "children": [{"name": "/dev/mapper/san", "type": "mpath"}]}]}`), nil
-		case "pvs":
-			return []byte(`{"report": [{"pv": [{"pv_name": "/dev/sdx", "vg_name": "a"}, {"pv_name": "/dev/zd0", "vg_name": "b"},
-				{"pv_name": "/dev/mapper/san", "vg_name": "c"}]}]}`), nil
-		}
-		return nil, errors.New("failed")
-	}
-	all, err := h.Sources(t.Context())
-	if len(all) != 3 || err == nil {
-		t.Fatalf("got %+v, %v", all, err)
-	}
-	for _, s := range all {
-		if !strings.Contains(s.Unusable, "not on a local disk") {
-			t.Errorf("%+v", s)
 		}
 	}
 }

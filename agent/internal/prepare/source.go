@@ -38,83 +38,100 @@ type Source struct {
 	Removable  bool   `json:"removable"`
 	Model      string `json:"model,omitempty"`    // with the serial number
 	Unusable   string `json:"unusable,omitempty"` // the reason
+	// Doubt says why a source that may be named is never recommended.
+	Doubt string `json:"doubt,omitempty"`
+	// Next tells the admin how to use a disk that is not blank, or its unpartitioned space.
+	Next string `json:"next,omitempty"`
 
+	offerBytes      uint64 // what Next makes usable
+	usedBytes       uint64 // by others, in a pool
+	hasRoot         bool   // the root file system is in its volume group or ZFS pool
 	ignoresDiscards bool
-}
-
-// storedOn gives a source the worst properties of its devices.
-func (s *Source) storedOn(d device) {
-	s.Rotational, s.Removable = s.Rotational || d.Rotational, s.Removable || d.Removable
-	if !d.local {
-		s.Unusable = "it is not on a local disk, so a guest or another host may use it"
-	}
+	identities      []identity // of all devices below it
 }
 
 // Sources lists what this host offers, and the disks that it cannot offer. With an error, the list is incomplete.
 func (h Host) Sources(ctx context.Context) ([]Source, error) { return bounded(ctx, h.sources) }
 
-func (h Host) sources(ctx context.Context) ([]Source, error) {
-	devices, err := h.devices(ctx)
+func (h Host) sources(ctx context.Context) (all []Source, _ error) {
+	s, err := h.survey(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var all []Source
-	for _, d := range devices {
-		if !d.local || d.Type == "loop" || d.Bytes < minBytes {
+	for _, d := range s.devices {
+		if d.Type == "loop" || d.Bytes < minBytes || slices.ContainsFunc(d.stack(), func(d *device) bool { return h.attachment(d) == remote }) {
 			continue
 		}
-		s := d.source()
-		if err := h.checkBlank(ctx, d); err != nil {
-			s.Unusable, _, _ = strings.Cut(err.Error(), ": ") // Plan gives the advice too
-		}
-		if s.Unusable == "" || d.Type == "disk" {
-			all = append(all, s)
+		if source := s.listed(ctx, d); source.Unusable == "" || d.Type == "disk" {
+			all = append(all, source)
 		}
 	}
-	shared, err := h.sharedSources(ctx, devices)
-	for _, s := range shared {
-		if _, tooSmall := sizeIn(s, 0); tooSmall != nil {
-			s.Unusable = cmp.Or(s.Unusable, "it has too little free space")
+	for _, c := range s.shared {
+		source := s.judge(c)
+		if _, tooSmall := sizeIn(source, 0); tooSmall != nil {
+			source.Unusable = cmp.Or(source.Unusable, "it has too little free space")
 		}
-		all = append(all, s)
+		all = append(all, source)
 	}
-	return all, err
+	return all, errors.Join(s.lvmErr, s.zfsErr)
 }
 
-// zfsPrefix marks a ZFS pool that has the name of a volume group. LVM allows no colon.
-const zfsPrefix = "zfs:"
-
-// sharedSources lists those of which trinas takes only a part.
-func (h Host) sharedSources(ctx context.Context, devices []device) ([]Source, error) {
-	all, lvmErr := h.lvmSources(ctx, devices)
-	pools, zfsErr := h.zfsSources(ctx, devices)
-	for _, p := range pools {
-		if slices.ContainsFunc(all, func(s Source) bool { return s.Name == p.Name }) {
-			p.Name = zfsPrefix + p.Name
-		}
-		all = append(all, p)
+// deviceSource returns a device as a source. content is why it must not be formatted even if it is usable.
+func (s *survey) deviceSource(ctx context.Context, d *device) (_ Source, content error) {
+	c := candidate{members: []*device{d}, isBlank: true,
+		Source: Source{Name: d.Path, Kind: kindDevice, FreeBytes: d.Bytes, Model: strings.Join(strings.Fields(d.Model+" "+d.Serial), " ")}}
+	if s.judge(c).Unusable == "" { // nobody else's disk is read
+		content = s.checkFormattable(ctx, d)
+		c.isBlank = content != nil || isBlank(d)
 	}
-	return all, errors.Join(lvmErr, zfsErr)
+	source := s.judge(c)
+	if !c.isBlank {
+		source.Next, source.offerBytes = "if none of its data is needed, run trinas prepare "+d.Path+s.Arguments, d.Bytes
+	}
+	return source, content
 }
 
-// Recommend returns the name of the best source, or "". The data directory belongs on an SSD, because it has the
-// log. After that, a device of its own is better than shared space, and then the size decides.
-func Recommend(sources []Source, purpose Purpose) string {
+// listed returns a device's entry in the list.
+func (s *survey) listed(ctx context.Context, d *device) Source {
+	source, err := s.deviceSource(ctx, d)
+	if r, ok := errors.AsType[*refusal](err); ok {
+		if source.Unusable = r.cause; r.offerBytes > 0 && source.Doubt == "" {
+			source.Next, source.offerBytes = r.next, r.offerBytes
+		}
+	} else if err != nil {
+		source.Unusable = err.Error()
+	}
+	return source
+}
+
+// Recommend returns the best source that is ready, and a better and larger one that needs the admin's decision first.
+// Either may be the zero Source. The data directory belongs on an SSD, because it has the log. After that, a device
+// of its own is better than shared space, and then the size decides.
+func Recommend(sources []Source, purpose Purpose) (ready, better Source) {
+	size := func(s Source) uint64 { return cmp.Or(s.offerBytes, s.FreeBytes) }
 	rank := func(s Source) (n int) {
-		for _, good := range []bool{s.FreeBytes >= usefulBytes, !s.Rotational || purpose == ForPool, s.Kind == kindDevice} {
+		for _, good := range []bool{s.Name != "", size(s) >= usefulBytes, !s.Rotational || purpose == ForPool, s.Kind == kindDevice} {
 			if n *= 2; good {
 				n++
 			}
 		}
 		return n
 	}
-	sources = slices.DeleteFunc(slices.Clone(sources), func(s Source) bool { return s.Unusable != "" || s.Removable })
-	if len(sources) == 0 {
-		return ""
+	beats := func(a, b Source) bool {
+		return !a.Removable && cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(size(a), size(b))) > 0
 	}
-	return slices.MaxFunc(sources, func(a, b Source) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.FreeBytes, b.FreeBytes))
-	}).Name
+	for _, s := range sources {
+		if s.Unusable == "" && s.Doubt == "" && beats(s, ready) {
+			ready = s
+		}
+	}
+	for _, s := range sources {
+		// A blank disk of the same class is no reason to erase another one.
+		if s.Next != "" && rank(s) > rank(ready) && size(s) > size(ready) && beats(s, better) {
+			better = s
+		}
+	}
+	return ready, better
 }
 
 // sizeIn returns how much to take of a source, in whole MiB. It never overcommits a thin pool.

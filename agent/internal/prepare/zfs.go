@@ -13,32 +13,67 @@ import (
 	"strings"
 
 	"trinas/agent/internal/filesystem"
+	"trinas/agent/mounts"
 	"trinas/replica/text"
 )
 
-// zfsSources lists the imported pools.
-func (h Host) zfsSources(ctx context.Context, devices []device) (all []Source, err error) {
-	if _, err := os.Stat(filepath.Join(h.Machine.Root, "sys/module/zfs")); err != nil {
-		return nil, nil
+// zfsPrefix marks a ZFS pool that has the name of a volume group. LVM allows no colon.
+const zfsPrefix = "zfs:"
+
+// readZFS adds the imported pools.
+func (s *survey) readZFS(ctx context.Context) error {
+	if _, err := os.Stat(filepath.Join(s.Machine.Root, "sys/module/zfs")); err != nil {
+		return nil
 	}
-	out, err := h.Machine.Run(ctx, "zfs", "list", "-Hp", "-d", "0", "-o", "name,available")
+	out, err := s.Machine.Run(ctx, "zfs", "list", "-Hp", "-d", "0", "-o", "available,used,name")
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+		return nil
 	}
 	for line := range strings.Lines(string(out)) {
-		name, available, _ := strings.Cut(strings.TrimSpace(line), "\t")
-		s := Source{Name: name, Kind: kindZFS}
-		if s.FreeBytes, err = strconv.ParseUint(available, 10, 64); err != nil {
-			return all, fmt.Errorf("read the output of zfs list: %w", err)
+		c := candidate{Source: Source{Name: strings.TrimSpace(line[strings.LastIndex(line, "\t")+1:]), Kind: kindZFS}}
+		if _, err := fmt.Sscan(line, &c.FreeBytes, &c.usedBytes); err != nil {
+			return fmt.Errorf("read the output of zfs list: %w", err)
 		}
-		for _, d := range devices {
-			if d.local && d.Content == "zfs_member" && d.Label == name { // a guest may have a pool of that name
-				s.storedOn(d)
-			}
+		if err := errors.Join(s.addPoolMembers(ctx, &c), s.addPoolUse(&c)); err != nil {
+			return err
 		}
-		all = append(all, s)
+		if slices.ContainsFunc(s.shared, func(other candidate) bool { return other.Name == c.Name }) {
+			c.Name = zfsPrefix + c.Name
+		}
+		s.shared = append(s.shared, c)
 	}
-	return all, err
+	return err
+}
+
+// addPoolMembers asks ZFS, because a guest's disk may have the label of a pool with the same name.
+func (s *survey) addPoolMembers(ctx context.Context, pool *candidate) error {
+	out, err := s.Machine.Run(ctx, "zpool", "list", "-vHP", "-o", "multihost", pool.Name)
+	for i, line := range strings.Split(string(out), "\n") {
+		first, _, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		if i == 0 {
+			pool.isShared = first == "on"
+		}
+		if !filepath.IsAbs(first) { // a mirror, or a class of devices
+			continue
+		}
+		if d, missing := findDevice(s.devices, first); missing == nil {
+			pool.members = append(pool.members, d)
+		} else {
+			pool.lacksMember = true
+		}
+	}
+	return err
+}
+
+func (s *survey) addPoolUse(pool *candidate) error {
+	_, pool.isOwn = s.use.ZFSPools[pool.Name]
+	all, err := mounts.Read(s.Machine.Root)
+	for _, m := range all {
+		if name, _, _ := strings.Cut(m.Source, "/"); m.Type == "zfs" && name == pool.Name {
+			pool.isOwn, pool.hasRoot = true, pool.hasRoot || m.Dir == "/"
+		}
+	}
+	return err
 }
 
 // inZFS plans the datasets of trinas-filesystems(7). The reservation keeps the host out of their space, and the
@@ -47,7 +82,7 @@ func (h Host) zfsSources(ctx context.Context, devices []device) (all []Source, e
 func (p *planner) inZFS(ctx context.Context) error {
 	pool := strings.TrimPrefix(p.Source.Name, zfsPrefix)
 	name := pool + "/" + p.request.name()
-	mounted, err := p.isMounted(name, p.Dir)
+	mounted, err := p.host.isMounted(name, p.Dir)
 	if err != nil {
 		return err
 	}
@@ -75,7 +110,7 @@ func (p *planner) inZFS(ctx context.Context) error {
 		p.add("zfs", "mount", name)
 	}
 	if points[log] == p.Dir+"/log" {
-		if mounted, err = p.isMounted(log, points[log]); !mounted {
+		if mounted, err = p.host.isMounted(log, points[log]); !mounted {
 			p.add("zfs", "mount", log)
 		}
 	}
@@ -110,6 +145,7 @@ func (p *planner) createDataset(ctx context.Context, pool, name string) (err err
 	if p.request.Purpose == ForData && p.request.LogBytes > p.SizeBytes/2 {
 		return fmt.Errorf("the log would take %s of %s: choose a larger --size, or lower log.limit", text.Bytes(p.request.LogBytes), text.Bytes(p.SizeBytes))
 	}
+	p.HostSpace = p.hostSpace()
 	inherited, err := p.host.Machine.Properties(ctx, pool)
 	words := []string{"zfs", "create"}
 	for _, property := range slices.Concat(p.datasetProperties(inherited), spaceProperties(p.SizeBytes)) {

@@ -34,7 +34,7 @@ func (h Host) PrepareRequest(pool, dir string) (prepare.Request, error) {
 		r.Purpose, r.Dir = prepare.ForPool, cmp.Or(h.poolNamed(pool).Path, preparedDir+"-"+pool)
 	case filepath.Base(dir) == replica.LogDir:
 		r.Purpose = prepare.ForLog
-	case r.Dir == h.DefaultDir && h.IsOnRoot(r.Dir) && (hasIdentity(r.Dir) || !h.isMember()): // else its disk belongs there
+	case r.Dir == h.DefaultDir && h.IsOnRoot(r.Dir) && (hasIdentity(r.Dir) || !h.IsMember()): // else its disk belongs there
 		r.Dir = preparedDir
 	}
 	r.Dir = cmp.Or(dir, r.Dir)
@@ -49,8 +49,8 @@ func (h Host) PrepareRequest(pool, dir string) (prepare.Request, error) {
 	return r, nil
 }
 
-// isMember asks the state directory first, because the data disk may have failed.
-func (h Host) isMember() bool {
+// IsMember reports whether this host is in a cluster. It asks the state directory first, because the data disk may have failed.
+func (h Host) IsMember() bool {
 	if h.Config.StateDir != "" {
 		if _, err := replica.InspectStateDir(disk.OS(h.Config.StateDir)); err == nil {
 			return true
@@ -80,7 +80,7 @@ const NextInit = "trinas init"
 // UseOf examines the mounted directory of a request.
 func (h Host) UseOf(r prepare.Request, pool string) Use {
 	own := resolve(h.Config.DataDir)
-	if h.isMember() {
+	if h.IsMember() {
 		return h.useForMember(r, pool, own)
 	}
 	switch {
@@ -124,7 +124,7 @@ func (h Host) preparingFile() string { return filepath.Join(h.Machine.Root, "run
 // WhilePreparing keeps a new node from joining automatically until do has succeeded. The node could otherwise
 // create its log just before ZFS mounts the log's dataset over it.
 func (h Host) WhilePreparing(do func() error) error {
-	if h.isMember() {
+	if h.IsMember() {
 		return do()
 	}
 	if err := os.WriteFile(h.preparingFile(), nil, 0o644); err != nil {

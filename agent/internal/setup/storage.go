@@ -53,7 +53,8 @@ func storageWarnings(s control.Storage, witness bool) []string {
 	case filesystem.Remote(s.FileSystem):
 		return []string{fmt.Sprintf("%s is on %s, and not on a disk of this node: %s", s.DataDir, s.FileSystem, next)}
 	case s.OnRoot && !witness:
-		return []string{fmt.Sprintf("%s is on the root file system, so guests can fill it and slow the host down: %s", s.DataDir, next)}
+		return []string{fmt.Sprintf("%s is on the root file system, so guests can fill it and slow the host down: "+
+			"limit each volume with trinas volume set VOLUME --quota SIZE; or, with a spare disk, %s", s.DataDir, next)}
 	}
 	return nil
 }

@@ -259,7 +259,7 @@ build/containers: test/containers/root.sh test/hosts/image.sh
 containers-test: deb build/containers ## an LXC container through an upgrade, full volumes, a failover and a shutdown (as root)
 	packaging/deps.sh $(CONTAINER_PACKAGES)
 	$(MAKE) $(PREVIOUS_RELEASE_DEB)
-	test/containers/run.sh build/containers $(PREVIOUS_RELEASE_DEB) build/deb/trinas_$(VERSION)_$(ARCH).deb $(PARTS)
+	test/containers/run.sh build/containers $(PREVIOUS_RELEASE_DEB) build/deb/trinas_$(VERSION)_$(ARCH).deb
 
 swap-test: build/trinas ## page cache must not push guests into swap, on an emulated host
 	packaging/deps.sh $(SWAP_PACKAGES)

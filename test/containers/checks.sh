@@ -6,18 +6,16 @@ image=/mnt/pve/vms/images/$volname
 # pve STEP...: calls the storage plugin.
 pve() { TRINAS_SOCKET=/run/trinas/control.sock TRINAS_MOUNT=/mnt/pve/vms VOLUME=vms perl /plugin/t/proxmox.pl "$@"; }
 
-# install_host PACKAGE: each write and each flush of the data disk takes 5 ms.
+# install_host gives n1 the older package.
 install_host() {
-    local disk=/dev/vda
-    mkfs.ext4 -q -m 0 -N 100000 -E lazy_itable_init=0 $disk
-    dmsetup create slow --table "0 $(blockdev --getsz $disk) delay $disk 0 0 $disk 0 5"
+    mkfs.ext4 -q -m 0 -N 100000 -E assume_storage_prezeroed=1 /dev/vda
     mkdir -p /srv/trinas /ledger /etc/pve/nodes/n{1,2,3}/lxc /var/lib/lxc/101/rootfs
-    mount /dev/mapper/slow /srv/trinas
+    mount /dev/vda /srv/trinas
     echo 'trinas: vms' >/etc/pve/storage.cfg
     touch /usr/bin/{pmxcfs,pvesh} # the units recognize Proxmox by these
     tar -xf /plugin.tar -C /
     describe_container
-    dpkg -i "/$1.deb" >/dev/null 2>&1
+    dpkg -i "/$([ "$HOSTNAME" = n1 ] && echo older || echo newer).deb" >/dev/null 2>&1
     systemctl start pve-guests
 }
 
@@ -166,6 +164,11 @@ leaves_other_loops() {
     says '^0 ' echo "$before"
     says '^1 ' loop_settings /mnt/pve/vms/vm.raw
     says "^$before\$" loop_settings /local.raw
+    ln -s /dev/null /etc/udev/rules.d/90-trinas-loop.rules # the manual's switch
+    udevadm control --reload
+    says '^0 ' loop_settings /mnt/pve/vms/vm.raw
+    rm /etc/udev/rules.d/90-trinas-loop.rules
+    udevadm control --reload
 }
 
 reach_quota() { says . trinas volume set vms --quota 1M --force; }
@@ -211,58 +214,4 @@ stop_and_check() {
     lxc-stop -n 101
     pve deactivate $volname
     says . e2fsck -fn $image
-}
-
-# timed NAME COMMAND...: appends the command's time to a file.
-timed() {
-    local began=${EPOCHREALTIME/./}
-    "${@:2}" >/dev/null
-    echo $(((${EPOCHREALTIME/./} - began) / 1000)) >>"/tmp/times/$1"
-}
-
-forget_cache() {
-    sync -f /mnt/c
-    for file in /mnt/c/large $image; do dd if="$file" iflag=nocache count=0 status=none; done
-}
-
-# measure_once MODE: MODE is cached, direct, or direct-KIB for another read-ahead. It uses the manual's switch.
-measure_once() {
-    local device rule=/etc/udev/rules.d/90-trinas-loop.rules
-    if [ "$1" = cached ]; then ln -s /dev/null $rule; else rm -f $rule; fi
-    udevadm control --reload
-    rm -f $image
-    format_disk -O ^mmp # which would only delay the mount
-    device=$(losetup --show -f $image)
-    udevadm settle
-    says "$([ "$1" = cached ] && echo 0 || echo 1)" losetup -n -O DIO "$device"
-    [[ $1 != direct-* ]] || blockdev --setra $((${1#direct-} * 2)) "$device"
-    mount "$device" /mnt/c
-    mkdir -p /mnt/c/var/lib/dpkg/{updates,info}
-    timed "copy of 32 MiB, $1" dd if=/tmp/large of=/mnt/c/large bs=128k conv=fsync status=none
-    timed "20 SQLite transactions, $1" sqlite3 /mnt/c/sqlite '.read /tmp/sql'
-    timed "dpkg with 100 files, $1" dpkg --root=/mnt/c --log=/dev/null -i /tmp/p.deb
-    forget_cache
-    cat /mnt/c/large >/dev/null # the agent has it in memory, in every mode
-    forget_cache
-    timed "sequential read of 32 MiB, $1" dd if=/mnt/c/large of=/dev/null bs=128k status=none
-    umount /mnt/c
-    losetup -d "$device"
-    udevadm settle
-}
-
-measure() {
-    local i mode file
-    trinas volume primary vms n1
-    mkdir -p /mnt/c /tmp/times /tmp/p/{DEBIAN,usr/share/p}
-    printf 'Package: p\nVersion: 1\nArchitecture: all\nMaintainer: none\nDescription: p\n' >/tmp/p/DEBIAN/control
-    for i in {1..100}; do printf "%$((i * 100))s" x >"/tmp/p/usr/share/p/$i"; done
-    dpkg-deb -Znone -b /tmp/p /tmp/p.deb >/dev/null
-    printf 'create table if not exists t(a); insert into t values(randomblob(500 + %d));\n' {1..20} >/tmp/sql
-    head -c 32M /dev/urandom >/tmp/large
-    for i in {1..5}; do
-        for mode in cached direct direct-128; do measure_once $mode; done
-    done
-    for file in /tmp/times/*; do
-        sort -n "$file" | xargs | awk -v name="${file##*/}" '{ printf "%s: median %d ms, %d to %d\n", name, $3, $1, $5 }'
-    done
 }

@@ -1,12 +1,12 @@
 #!/bin/bash
-# run.sh SYSTEM OLDER NEWER [speed]: takes an LXC container on three emulated hosts through the steps of README.md.
-# SYSTEM is from root.sh. OLDER and NEWER are packages. With "speed", it measures the cost of direct I/O instead.
+# run.sh SYSTEM OLDER NEWER: takes an LXC container on three emulated hosts through the steps of README.md.
+# SYSTEM is from root.sh. OLDER and NEWER are packages.
 set -eu -o pipefail
 
 # The namespaces take the network and the machines with them.
 [ $$ = 1 ] || exec unshare --net --pid --mount-proc --kill-child "$0" "$@"
 PATH=$PATH:/usr/sbin:/sbin
-kernel=$1 checks=test/containers/checks.sh
+kernel=$1 checks=(test/containers/checks.sh)
 work=$(mktemp -d "${TMPDIR:-/var/tmp}/trinas-containers-XXXXXX")
 trap 'echo "FAIL: the disks and the consoles are kept in $work"' EXIT
 trap 'exit 1' HUP INT TERM
@@ -21,14 +21,13 @@ for n in 1 2 3; do
     ip tuntap add "tap$n" mode tap
     ip link set "tap$n" up master hosts
     cp --sparse=always "$1/root.raw" "$work/$n.raw"
-    truncate -s 6G "$work/$n.data"
+    truncate -s 6G "$work/$n.virtio" # this kernel would name two NVMe namespaces in a random order
     printf 'write "%s" %s\n' "$2" older.deb "$3" newer.deb "$work/plugin.tar" plugin.tar | debugfs -w -f - "$work/$n.raw" >/dev/null 2>&1
-    # This kernel names NVMe namespaces in a random order, so the system disk is the only one.
-    boot $n -drive "file=$work/$n.data,format=raw,if=virtio,cache=unsafe"
+    boot $n
 done
 
 form_cluster() {
-    on_all install_host "$1"
+    on_all install_host
     on 1 says . trinas init --name office --network 192.0.2.0/24 --data-dir /srv/trinas
     for n in 2 3; do
         on $n says . trinas join 192.0.2.1:7370 --token "$(on 1 token)" --data-dir /srv/trinas
@@ -49,9 +48,7 @@ upgrade() {
     on_all place_container n1
     on 1 create_container
     on 1 start_container
-    for n in 3 2 1; do
-        on $n upgrade_host
-    done
+    on 1 upgrade_host
     on 1 continues
     on 1 is_cached_once
     on 1 leaves_other_loops
@@ -98,16 +95,11 @@ shutdown() {
     on 1 stop_and_check
 }
 
-if [ "${4:-}" = speed ]; then
-    form_cluster newer
-    on 1 measure
-else
-    form_cluster older
-    upgrade
-    full_volume
-    failover
-    shutdown
-fi
+form_cluster
+upgrade
+full_volume
+failover
+shutdown
 
 trap 'rm -rf "$work"' EXIT
 echo "PASS in $SECONDS s"

@@ -5,6 +5,10 @@ export LVM_SUPPRESS_FD_WARNINGS=1
 
 # install_host lays out the second disk as pve-installer's Proxmox/Install.pm does, and installs the package.
 install_host() {
+    mkdir -p /etc/pve/priv /etc/pve/nodes/n{1,2,3}/qemu-server /mnt/pve
+    echo '/opt 192.0.2.0/24(ro,no_subtree_check)' >/etc/exports
+    echo kept >/opt/file
+    : >/etc/fstab
     case $HOSTNAME in
     n2)
         printf 'label: gpt\n,1M,21686148-6449-6E6F-744E-656564454649\n,1G,U\n,,V\n' | sfdisk -q /dev/nvme0n2
@@ -13,19 +17,24 @@ install_host() {
         lvcreate -qq -L 2G -n root pve
         lvcreate -qq -L 12G -n data pve
         lvconvert -qq --yes --type thin-pool --poolmetadatasize 64M --chunksize 1M pve/data 2>/dev/null
+        printf 'lvmthin: local-lvm\n\tthinpool data\n\tvgname pve\n' >/etc/pve/storage.cfg
+        enable_nfs_server
+        systemctl start nfs-server
         ;;
     n3)
         zpool create -o ashift=12 -O compression=on rpool /dev/nvme0n2
         zfs create rpool/data
         zfs create -o mountpoint=/var/lib/vz rpool/var-lib-vz
+        echo vm.swappiness=60 >/etc/sysctl.d/own.conf
         ;;
     esac
-    mkdir -p /etc/pve/priv /etc/pve/nodes/n{1,2,3}/qemu-server
     chmod 700 /etc/pve/priv
     touch /usr/bin/{pmxcfs,pvesh} # the units recognize Proxmox by these
-    echo 'w /sys/kernel/mm/lru_gen/enabled - - - - y' >/etc/tmpfiles.d/lru.conf # as in newer kernels
+    imitate_newer_kernel
+    remember_host
     dpkg -i /trinas.deb >/dev/null 2>&1
     systemctl -q is-active trinas
+    kernel_has 1 60
 }
 
 # interrupted ARGUMENT...: runs trinas prepare, kills it after each program that changes something, and repeats it.
@@ -52,10 +61,37 @@ END
 prepare_data() {
     trinas prepare | tee /tmp/out
     grep -qx "Recommended: trinas prepare $1" /tmp/out
-    trinas prepare "$1" --dry-run
+    trinas prepare "$1" --dry-run | tee /tmp/out
+    grep -q 'systemctl mask trinas-memory' /tmp/out
+    [[ $1 = /dev/* ]] || grep -q "for local guests in $1: .*, then" /tmp/out
     refuses 'add --yes' trinas prepare "$1"
     test ! -e /srv/trinas
     interrupted "$1"
+}
+
+create_cluster() {
+    says 'trinas init' trinas prepare /dev/nvme0n6 --dir /srv/trinas/log --yes
+    kernel_has 1 60
+    trinas init --name office --network 192.0.2.0/24 >/tmp/out
+    says 'Data: +/srv/trinas,' cat /tmp/out
+    says 'LRU off and vm.swappiness = 1' cat /tmp/out
+    eventually kernel_has 0 1
+}
+
+# seconds_until UNIT: from the boot until it was active.
+seconds_until() { echo $(($(systemctl show --value -p ActiveEnterTimestampMonotonic "$1") / 1000000)); }
+
+# Logins and /etc/pve both come after remote-fs.target.
+boots_without_disk() {
+    eventually systemctl is-active systemd-user-sessions
+    echo "logins after $(seconds_until systemd-user-sessions) s; the basic system after $(seconds_until basic.target) s"
+    (($(seconds_until systemd-user-sessions) < 90)) # systemd's default timeout
+    eventually refuses 'without its data disk' trinas health
+    guest 'read -P 1 0 256k'
+    rm /etc/modprobe.d/late.conf
+    modprobe virtio_blk
+    eventually mountpoint /srv/trinas
+    mount -a # the log device
 }
 
 # waits_unprepared INVITATION: each host has its own /etc/pve, so run.sh passes the invitation on.
@@ -107,10 +143,10 @@ write_again() {
 # has_settings: trinas check finds nothing about the file systems, their mounts and their datasets.
 has_settings() {
     { trinas check --json || true; } | jq -r '.checks[] | select(.level != "ok") | "\(.check): \(.text)"' | tee /tmp/out
-    refuses '^$' grep -E '^(zfs|file ?system|unit|data|memory):|discard|reserved|dataset' /tmp/out
-    grep -qx 1 /proc/sys/vm/swappiness
+    refuses '^$' grep -E '^(zfs|file ?system|unit|data|memory|ports):|discard|reserved|dataset' /tmp/out
+    kernel_has 0 "$([ "$HOSTNAME" = n3 ] && echo 60 || echo 1)"
     case $HOSTNAME in
-    n1) says '^Reserved block count: +0$' dumpe2fs -h /dev/nvme0n2 ;;
+    n1) says '^Reserved block count: +0$' dumpe2fs -h /dev/vda ;;
     n2) says discard findmnt /srv/trinas ;;
     n3) says rpool/trinas/log findmnt /srv/trinas/log ;;
     esac
@@ -127,6 +163,7 @@ lvm_refusals() {
     says '"changed": false' trinas prepare pve/data --size 10G --json
     lvcreate -qq -L 8M -n trinas-x pve
     refuses 'not from trinas prepare' trinas prepare pve --yes --pool x
+    lvremove -qq --yes pve/trinas-x
 }
 
 # thin_space: the agent sees from its sandbox that a neighbour has filled the thin pool, and the advice works.
@@ -158,13 +195,15 @@ zfs_space() {
     zfs create -s -V 8G rpool/data/vm-100-disk-0
     udevadm settle
     refuses 'not on a local disk' trinas prepare /dev/zvol/rpool/data/vm-100-disk-0 --yes --pool x
+    eventually zfs destroy rpool/data/vm-100-disk-0
 }
 
 # replace_disks follows docs/replace-disk.md and docs/pools.md.
 replace_disks() {
     refuses 'umount --lazy' trinas prepare /dev/nvme0n4 --yes
     systemctl stop trinas.socket trinas.service
-    umount /srv/trinas
+    umount -R /srv/trinas
+    sed -i '\,/srv/trinas/log,d' /etc/fstab # the new disk takes the log too
     systemctl start trinas
     says 'Next: trinas node rebuild' trinas prepare /dev/nvme0n4 --yes
     eventually trinas node rebuild

@@ -1,11 +1,11 @@
 # shellcheck shell=bash
 # The emulated hosts of run.sh and of test/containers. Their files are in $work, and they boot $kernel.
-: "${work:?}" "${kernel:?}" "${checks:=test/hosts/checks.sh}"
+: "${work:?}" "${kernel:?}" "${checks:?}"
 
 # The hosts' clocks run this many times slower than the real one, which suits their emulated CPUs.
 slowdown=${SLOWDOWN:-4}
 
-# boot N [QEMU-ARGUMENT...]: starts host N, with the files $work/N-*.raw as its NVMe disks after the system disk.
+# boot N: starts host N, with the files $work/N-*.raw as its NVMe disks after the system disk, and $work/N.virtio.
 boot() {
     local khz file i=0 disks=()
     khz=$(awk -v by="$slowdown" '$1 == "bogomips" { print int($3 * 500) * by; exit }' /proc/cpuinfo)
@@ -13,12 +13,13 @@ boot() {
         [ -e "$file" ] || continue
         disks+=(-drive "id=d$((++i)),file=$file,format=raw,if=none,cache=unsafe,discard=unmap" -device "nvme-ns,drive=d$i")
     done
+    [ ! -e "$work/$1.virtio" ] || disks+=(-drive "file=$work/$1.virtio,format=raw,if=virtio,cache=unsafe")
     qemu-system-x86_64 -accel tcg -cpu qemu64,+rdrand -m 1536 -nodefaults -no-user-config -display none -no-reboot \
         -serial "file:$work/$1.console" -kernel "$kernel/vmlinuz" -device "nvme,serial=n$1" "${disks[@]}" \
         -nic "tap,ifname=tap$1,script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0$1" \
         -append "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 mitigations=off init_on_alloc=0 norandmaps \
             cryptomgr.notests no_timer_check tsc=reliable tsc_early_khz=$khz net.ifnames=0 systemd.hostname=n$1 \
-            systemd.firstboot=no systemd.setenv=ADDRESS=192.0.2.$1/24" -pidfile "$work/$1.pid" -daemonize "${@:2}"
+            systemd.firstboot=no systemd.setenv=ADDRESS=192.0.2.$1/24" -pidfile "$work/$1.pid" -daemonize
 }
 
 # connect N: opens descriptor 3 to a shell on host N, and waits for its boot.
@@ -33,11 +34,11 @@ connect() {
     done
 }
 
-# on N FUNCTION [ARGUMENT...]: runs a function of $checks on host N.
+# on N FUNCTION [ARGUMENT...]: runs a function from the files in $checks on host N.
 on() (
     echo "n$1: ${*:2}" >&2
     connect "$1"
-    printf '( %s\n%s ) </dev/null 2>&1; echo "status=$?"; exit\n' "$(cat test/hosts/expect.sh "$checks")" "$(printf '%q ' "${@:2}")" >&3
+    printf '( %s\n%s ) </dev/null 2>&1; echo "status=$?"; exit\n' "$(cat test/hosts/expect.sh "${checks[@]}")" "$(printf '%q ' "${@:2}")" >&3
     timeout 1800 cat <&3 | awk '/^status=/ { passed = $0 == "status=0"; next } { print; fflush() } END { exit !passed }'
 )
 

@@ -142,7 +142,7 @@ is_cached_once() {
     local before
     eventually says 1 losetup -n -O DIO -j $image
     before=$(cached_mib)
-    lxc-attach -n 101 -- sh -c 'yes | head -c 16777216 >/large && sync /large'
+    lxc-attach -n 101 -v PATH=/bin -- /bin/sh -c 'yes 2>&- | head -c 16777216 >/large && sync /large'
     echo "a file of 16 MiB takes $(($(cached_mib) - before)) MiB of the container's memory"
     (($(cached_mib) - before < 20))
 }
@@ -171,7 +171,7 @@ leaves_other_loops() {
     udevadm control --reload
 }
 
-reach_quota() { says . trinas volume set vms --quota 1M --force; }
+reach_quota() { says . trinas volume set vms --quota 4M --force; }
 fill_disk() { fallocate -l $(($(df -m --output=avail /srv/trinas | tail -n 1) - 250))M /srv/trinas/filler; }
 
 # hold_space leaves 32 MiB that only a snapshot has.

@@ -20,8 +20,8 @@ import (
 // the mount, which is charged to the same container. At its memory limit, the kernel kills its application for that.
 
 const (
-	// readAheadKiB replaces the mount's read-ahead, which direct I/O bypasses.
-	readAheadKiB = 2048
+	// readAheadKiB replaces the mount's read-ahead, which direct I/O bypasses. A larger one was no faster.
+	readAheadKiB = 512
 	// savedDir has the former queue settings of each device that has ours. Those outlast an attachment.
 	savedDir = "run/trinas-loops"
 )

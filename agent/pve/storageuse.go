@@ -48,20 +48,16 @@ func (d Dir) StorageUse(node string) (StorageUse, error) {
 
 // addGuest includes its snapshots and pending changes. On another node, only a disk's ID or a mapping means the same hardware.
 func (u StorageUse) addGuest(c GuestConfig, isHere bool, controllers map[string][]string) {
-	for line := range strings.Lines(string(c.Text)) {
-		key, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		if strings.HasPrefix(key, "#") {
-			continue
-		}
-		for _, path := range devicePath.FindAllString(value, -1) {
+	for l := range c.lines() {
+		for _, path := range devicePath.FindAllString(l.Value, -1) {
 			if isHere || strings.HasPrefix(path, "/dev/disk/by-id/") {
 				u.Devices[path] = c.VMID
 			}
 		}
-		if !strings.HasPrefix(key, "hostpci") {
+		if !strings.HasPrefix(l.Key, "hostpci") {
 			continue
 		}
-		for _, word := range list(value) {
+		for _, word := range list(l.Value) {
 			if id, isMapped := strings.CutPrefix(word, "mapping="); isMapped {
 				word = strings.Join(controllers[id], ";")
 			} else if !isHere {

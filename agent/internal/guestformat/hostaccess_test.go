@@ -45,7 +45,7 @@ var cases = []struct{ kind, text, present, want string }{
 	{"ct", "hostname: a", "", Privileged},
 	{"ct", "hostname: a", "hostname: b", ""},
 	{"ct", "hostname: a", "unprivileged: 1", Privileged},
-	{"ct", " unprivileged: 1", "", Privileged},
+	{"ct", " unprivileged: 1", "", "unprivileged: 1|" + Privileged},
 	{"ct", "unprivileged: 1\nunprivileged: 0", "", Privileged},
 	{"ct", "unprivileged: 1\n[old]", "unprivileged: 1\n[old]\nunprivileged: 1", Privileged},
 }

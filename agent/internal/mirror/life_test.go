@@ -57,6 +57,7 @@ var lifeActions = []struct {
 	{"tag", 5, onDisk((*life).tag)}, {"snapshot", 4, (*life).snapshot}, {"template", 3, (*life).makeTemplate},
 	{"destroy", 6, (*life).destroyGuest}, {"point", 12, (*life).takePoint}, {"restore", 14, (*life).restoreAny},
 	{"take over", 1, (*life).takeOver}, {"change the modes", 2, (*life).changeModes},
+	{"overwrite from a backup", 3, (*life).restoreBackup}, {"roll back", 6, (*life).rollBack},
 }
 
 // Goal: whatever happens to a guest, a restore that succeeds returns the configuration and the bytes of its moment.
@@ -92,7 +93,7 @@ func (l *life) step() bool {
 	l.guest.VMID = vmid
 	a := oneOf(l, lifeActions...)
 	if l.guest.Text == nil {
-		a.name, a.step = "create or restore", oneOf(l, (*life).create, (*life).restoreAny)
+		a.name, a.step = "create or restore", oneOf(l, (*life).create, (*life).fullClone, (*life).restoreAny)
 	}
 	if l.random.IntN(14) >= a.weight || !a.step(l) {
 		return false
@@ -210,7 +211,7 @@ func (s *lifeSite) command(req *control.RestoreRequest) (done control.Restored, 
 		case advises("--allow") && allowed == nil:
 			for _, m := range allowFlag.FindAllStringSubmatch(err.Error(), -1) {
 				disks := pve.GuestConfig{Text: []byte(withDirectories(m[1]))}.Disks()
-				if len(disks) == 0 || strconv.Itoa(ownerOf(disks[0].Source)) == req.Guest {
+				if !strings.HasPrefix(m[1], "lxc.") && (len(disks) == 0 || strconv.Itoa(ownerOf(disks[0].Source)) == req.Guest) {
 					s.t.Fatalf("a harmless line needs a confirmation: %v", err)
 				}
 				allowed = append(allowed, m[1])
@@ -220,6 +221,7 @@ func (s *lifeSite) command(req *control.RestoreRequest) (done control.Restored, 
 		case advises("add --"):
 			s.t.Fatalf("the advice has not helped %+v: %v", *req, err)
 		default:
+			s.noteLeftSnapshots(done.Notes)
 			return done, err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -52,6 +53,16 @@ func (c restoreCheck) succeeded() {
 	c.must(err)
 	if text := string(written[target].Text); text != c.listed(text) {
 		c.fail("it has an ID that its storage does not list (block names: %v):\n%s", c.isBlock, text)
+	}
+	isNamed := c.req.Mirror != "" && strings.Contains(strings.Join(c.done.Notes, " "), "lxc.cap.drop:")
+	if now.Kind == "ct" && !strings.Contains(string(now.Text), lxcLines) && !isNamed {
+		c.fail("its lxc lines have changed")
+	}
+	for s, source := range c.unknownSnapshots(c.after) {
+		if !c.left[s] && c.trouble != "down" {
+			c.fail("%s keeps the snapshot %s, which Proxmox does not know", source, s.name)
+		}
+		c.left[s] = true
 	}
 	c.checkRestoredDisks(target)
 	c.checkOtherDisks(target)
@@ -121,6 +132,46 @@ func (c restoreCheck) checkOtherDisks(target int) {
 	for vmid, was := range c.before.configs {
 		if vmid != target && !reflect.DeepEqual(was, c.after.configs[vmid]) {
 			c.fail("guest %d has changed", vmid)
+		}
+	}
+}
+
+type leftSnapshot struct {
+	volume, name string
+	file         volume.FileID
+}
+
+// unknownSnapshots returns those that a disk has, and its guest's configuration does not. The values are the disks.
+func (s *lifeSite) unknownSnapshots(m moment) map[leftSnapshot]string {
+	unknown := map[leftSnapshot]string{}
+	for _, v := range s.volumes {
+		all, err := v.Snapshots(s.t.Context(), "snap")
+		s.must(err)
+		for _, each := range all {
+			source := v.Name + ":" + strings.TrimPrefix(string(each.Path), "images/")
+			if s.attr(v, string(each.Path)).File == each.File && m.disks[source] != "" &&
+				!strings.Contains(string(snapshotsIn(m.configs[ownerOf(source)])[each.Name].Text), source) {
+				unknown[leftSnapshot{v.Name, each.Name, each.File}] = source
+			}
+		}
+	}
+	return unknown
+}
+
+var deleteAdvice = regexp.MustCompile(`trinas image delete-snapshot (\S+) (\S+) (\S+)`)
+
+func (s *lifeSite) noteLeftSnapshots(notes []string) {
+	for _, m := range deleteAdvice.FindAllStringSubmatch(strings.Join(notes, " "), -1) {
+		s.left[leftSnapshot{m[1], m[2], s.attr(s.volumes[m[1]], m[3]).File}] = true
+	}
+}
+
+// deleteLeftSnapshots follows that advice. Any other unknown snapshot makes qm snapshot fail.
+func (l *life) deleteLeftSnapshots() {
+	for s, source := range l.unknownSnapshots(l.before) {
+		if _, file := l.locate(source); l.left[s] {
+			l.must(l.Node(1).DeleteSnapshot(l.t.Context(), s.volume, s.name, []string{file}))
+			delete(l.left, s)
 		}
 	}
 }

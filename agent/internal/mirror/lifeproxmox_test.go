@@ -11,9 +11,14 @@ import (
 )
 
 // This file has what Proxmox does to a guest in TestSim_GuestLives. A step returns false if Proxmox would refuse it.
+// Each follows the order of writes, locks and deletions in the function that its comment names, from qemu-server,
+// pve-container or pve-guest-common. lifetasks_test.go has the long tasks.
 
 // persistentVolume belongs to no guest, as in Kubernetes.
 const persistentVolume = "vms:9999/vm-9999-pvc-1.a.raw"
+
+// lxcLines are as guides for Docker have them.
+const lxcLines = "lxc.cap.drop:\nlxc.cgroup2.devices.allow = c 10:200 rwm \r\n"
 
 func oneOf[T any](l *life, list ...T) T { return list[l.random.IntN(len(list))] }
 
@@ -65,7 +70,7 @@ func (l *life) isBound(d pve.ConfigDisk) bool {
 	return l.before.isShared(l.guest.VMID, d.Source) || strings.Count(string(l.guest.Text), d.Source) > 1
 }
 
-// create makes a VM, a container, or a linked clone of a template.
+// create makes a VM, a container, or a linked clone of a template (create_vm, clone_vm).
 func (l *life) create() bool {
 	n, template := l.next(), l.before.configs[oneOf(l, lifeGuests...)]
 	l.guest.Kind, l.guest.Node = "vm", "node1"
@@ -77,6 +82,7 @@ func (l *life) create() bool {
 	case n%3 == 0:
 		l.guest.Kind = "ct"
 		l.guest.Text = fmt.Appendf(nil, "hostname: web\nnet0: name=eth0,hwaddr=BC:24:11:00:%02X:%02X\nunprivileged: 1\n", n/256, n%256)
+		l.guest.Text = append(l.guest.Text, lxcLines...)
 		l.set(&l.guest, "rootfs", l.newDisk("vms", ".raw", ""))
 	default:
 		l.set(&l.guest, "scsi0", l.newDisk("vms", oneOf(l, ".raw", ".qcow2"), ""))
@@ -119,7 +125,7 @@ func (l *life) borrow() bool {
 	return true
 }
 
-// toggle detaches a disk, or attaches an unused one.
+// toggle detaches a disk, or attaches an unused one (vmconfig_register_unused_drive).
 func (l *life) toggle(d pve.ConfigDisk) bool {
 	if isSystem(d) {
 		return false
@@ -133,6 +139,7 @@ func (l *life) toggle(d pve.ConfigDisk) bool {
 	return true
 }
 
+// removeDisk frees a disk before it writes the configuration (update_vm_api, try_deallocate_drive).
 func (l *life) removeDisk(d pve.ConfigDisk) bool {
 	if isSystem(d) || l.isBound(d) {
 		return false
@@ -145,15 +152,7 @@ func (l *life) removeDisk(d pve.ConfigDisk) bool {
 	return true
 }
 
-func (l *life) moveDisk(d pve.ConfigDisk) bool {
-	if d.Unused() || l.isBound(d) {
-		return false
-	}
-	l.set(&l.guest, d.Key, l.newDisk(map[string]string{"vms": "bulk", "bulk": "vms"}[d.Storage], path.Ext(d.Source), ""))
-	l.free(d.Source)
-	return true
-}
-
+// reassign follows move_vm_disk with a target guest.
 func (l *life) reassign(d pve.ConfigDisk) bool {
 	other, exists := l.before.configs[oneOf(l, lifeGuests...)]
 	if !exists || other.VMID == l.guest.VMID || isTemplate(other) || isSystem(d) || l.isBound(d) || plainSource(d.Source) != d.Source {
@@ -192,7 +191,7 @@ func snapshotsIn(c pve.GuestConfig) map[string]pve.GuestConfig {
 	return all
 }
 
-// snapshot takes a snapshot, or deletes all.
+// snapshot takes a snapshot, or deletes all (snapshot_create, snapshot_delete).
 func (l *life) snapshot() bool {
 	all, change := snapshotsIn(l.guest), l.Node(1).DeleteSnapshot
 	l.guest = l.guest.Edited(func(key, value string) string { return map[bool]string{true: value}[key != "parent"] })
@@ -201,7 +200,8 @@ func (l *life) snapshot() bool {
 		if isTemplate(l.guest) || slices.ContainsFunc(section.Disks(), l.isBound) {
 			return false
 		}
-		name := fmt.Sprint("snap", l.next())
+		l.deleteLeftSnapshots()
+		name := fmt.Sprint("snap", l.next()%2) // admins reuse their names
 		all[name], change = section, l.Node(1).TakeSnapshot
 		l.guest.Text = fmt.Appendf(l.guest.Text, "parent: %s\n\n[%[1]s]\n%ssnaptime: %d\n", name, section.Text, l.counter)
 	}
@@ -216,6 +216,7 @@ func (l *life) snapshot() bool {
 	return true
 }
 
+// makeTemplate follows template_create.
 func (l *life) makeTemplate() bool {
 	disks := l.guest.Disks()
 	if l.guest.Kind != "vm" || len(snapshotsIn(l.guest)) > 0 || slices.ContainsFunc(disks, func(d pve.ConfigDisk) bool {

@@ -26,6 +26,8 @@ type lifeSite struct {
 	*site
 	volumes map[string]store.Volume
 	isBlock map[string]bool // by storage
+	// left has the snapshots that no configuration has, and whose deletion a restore has advised.
+	left map[leftSnapshot]bool
 }
 
 func newLifeSite(s *site, modes uint64) *lifeSite {
@@ -33,7 +35,7 @@ func newLifeSite(s *site, modes uint64) *lifeSite {
 	_, err := s.Node(1).CreateVolumeIn(s.t.Context(), "bulk", 0, "hdd")
 	s.must(err)
 	s.must(s.Node(1).SetTrash(s.t.Context(), "bulk", s.Node(1).TrashTime(s.vol)))
-	l := &lifeSite{site: s, volumes: map[string]store.Volume{}}
+	l := &lifeSite{site: s, volumes: map[string]store.Volume{}, left: map[leftSnapshot]bool{}}
 	l.setModes(modes)
 	l.openVolumes()
 	return l
@@ -283,22 +285,4 @@ func (s *lifeSite) set(c *pve.GuestConfig, key, value string) {
 	}
 	*c = next.WithSnapshotsOf(*c)
 	s.writeGuest(*c)
-}
-
-// destroy is qm destroy with --destroy-unreferenced-disks.
-func (s *lifeSite) destroy(m moment, vmid int) {
-	var own []string
-	for source := range m.disks {
-		if ownerOf(source) == vmid {
-			own = append(own, source)
-		}
-	}
-	slices.Sort(own)
-	for _, source := range own {
-		s.free(source)
-	}
-	if c, exists := m.configs[vmid]; exists {
-		c.Text = nil
-		s.must(s.proxmox.WriteGuest(c))
-	}
 }

@@ -159,6 +159,12 @@ func (g Guest) Changing() bool {
 	return g.lock == "create" || g.lock == "destroyed" || g.lock == "rollback" || g.lock == "clone"
 }
 
+// isOverwritten reports whether Proxmox is restoring a backup to the guest's number. For a vzdump file, it replaces a VM's
+// configuration by one line, and so drops its own lock (restore_vma_archive in qemu-server).
+func (g Guest) isOverwritten() bool {
+	return g.lock == "create" || g.Config != nil && string(g.Config.Text) == "memory: 128\n"
+}
+
 // storages returns those that have the guest's attached disks.
 func (g Guest) storages() (storages []string) {
 	if g.Config == nil {

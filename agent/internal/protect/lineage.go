@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -26,6 +27,8 @@ const (
 	// removedAttached: Proxmox removed the file while the guest had it, as qmrestore --force does. Its successor
 	// with the same key and path is the same disk. That ends when the guest loses a disk, or is restored.
 	removedAttached markKind = "attached"
+	// overwritten: Proxmox removed the file to restore a backup over the guest. Unlike removedAttached, this mark lasts.
+	overwritten markKind = "overwritten"
 	// removedDetached: the guest had given the file up, as after a move.
 	removedDetached markKind = "detached"
 )
@@ -54,6 +57,10 @@ func (l lineage) originOf(kind markKind, guest string, file fileKey) fileKey {
 		}
 	}
 	return origin
+}
+
+func (l lineage) has(kind markKind, file fileKey) bool {
+	return slices.ContainsFunc(l, func(m mark) bool { return m.kind == kind && m.fileKey == file })
 }
 
 func readMarks(ctx context.Context, v store.Volume) (all lineage, err error) {
@@ -97,7 +104,10 @@ func (v guestVolume) markRemoval(ctx context.Context, g Guest, file string) erro
 		return err
 	}
 	m := mark{kind: removedAttached, guest: g.ID, fileKey: fileKey{v.ID, attr.File}, gen: attr.Gen}
-	if d := g.disk(m.fileKey); (d == nil || d.Unused) && !g.Changing() && !g.lacksDisk {
+	switch d := g.disk(m.fileKey); {
+	case g.isOverwritten():
+		err = writeMark(ctx, v.Volume, mark{kind: overwritten, guest: g.ID, fileKey: m.fileKey, gen: m.gen})
+	case (d == nil || d.Unused) && !g.Changing() && !g.lacksDisk:
 		m.kind, err = removedDetached, endSuccession(ctx, v.Volume, g.ID)
 	}
 	return errors.Join(err, writeMark(ctx, v.Volume, m))

@@ -232,9 +232,9 @@ func (c *chooser) kindOf(t store.Snapshot, was *Guest, marks lineage) removal {
 	switch {
 	case was == nil:
 		return ofStrayDisk
-	case was.disk(keyOf(t)).Unused, slices.ContainsFunc(marks, func(m mark) bool { return m.kind == removedDetached && m.fileKey == keyOf(t) }):
+	case was.disk(keyOf(t)).Unused, marks.has(removedDetached, keyOf(t)):
 		return ofSpareDisk
-	case now.Config == nil || now.lacksDisk || now.Changing():
+	case now.Config == nil || now.lacksDisk || now.Changing() || marks.has(overwritten, keyOf(t)):
 		return ofGuest
 	case slices.ContainsFunc(was.Disks, func(d Disk) bool { return !d.Unused && !d.isCloudInit() && now.disk(d.key()) != nil }):
 		return ofSpareDisk

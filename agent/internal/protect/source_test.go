@@ -46,8 +46,14 @@ func TestRestore_Choice(t *testing.T) {
 			time.Sleep(2 * removedTogether)
 			s.free(stray)
 		}, "later", "later"},
+		"a backup without one disk is restored over it": {func(s *site) {
+			s.writeProxmox(confFile, "memory: 128\n")
+			s.free(system)
+			s.write(system, "last week")
+			s.writeProxmox(confFile, edited(both, "scsi1", "unused0"))
+		}, "later", "later"},
 		"a restore from a backup is aborted": {func(s *site) {
-			s.writeProxmox(confFile, "lock: create\n")
+			s.writeProxmox(confFile, "memory: 128\n")
 			s.free(system)
 			s.free(data)
 			s.write(system, "half-written")

@@ -62,6 +62,9 @@ func lockGuest(ctx context.Context, client Client, dir pve.Dir, restored pve.Gue
 		return before, locked, err
 	}
 	before, exists := configs[restored.VMID]
+	if before.Value("vmstate") != "" { // the restored configuration would leave that file behind
+		return before, locked, fmt.Errorf("guest %d is hibernated: discard its saved memory with qm set %[1]d --delete vmstate, or start it and shut it down", restored.VMID)
+	}
 	if lock := before.Value("lock"); lock != "" {
 		return before, locked, fmt.Errorf("guest %d is locked in Proxmox (%s): wait for that task, or run qm unlock or pct unlock", restored.VMID, lock)
 	}

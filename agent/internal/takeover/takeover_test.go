@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"trinas/agent/control"
+	"trinas/agent/pve"
 )
 
 // farSite is the agent of a site with one mirror. It cannot restore guest 103.
@@ -62,5 +63,18 @@ func TestRun(t *testing.T) {
 	}
 	if err := run.Plan(t.Context(), []string{"999"}, true); err == nil || !strings.Contains(err.Error(), "has no guest") {
 		t.Errorf("an unknown guest gives %v", err)
+	}
+}
+
+// Goal: a hibernated VM is refused until its saved memory is gone, even after qm unlock.
+func TestLockGuest_Hibernated(t *testing.T) {
+	for _, lock := range []string{"lock: suspended\n", ""} {
+		dir, c := pve.Dir(t.TempDir()), pve.GuestConfig{VMID: 100, Kind: "vm", Node: "n1", Text: []byte(lock + "vmstate: vms:vm-100-state-suspend\n")}
+		if err := dir.WriteGuest(c); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := lockGuest(t.Context(), nil, dir, c); err == nil || !strings.Contains(err.Error(), "qm set 100 --delete vmstate") {
+			t.Errorf("with %q: %v", lock, err)
+		}
 	}
 }

@@ -52,6 +52,8 @@ type VolumeProtection struct {
 	Former []GuestProtection `json:"former,omitempty"`
 	// UnusedExceptions has the numbers of exceptions whose guests do not exist.
 	UnusedExceptions []string `json:"unused_exceptions,omitempty"`
+	// WithoutTrash has the storages whose option content-dirs puts their disks where the trash does not take them.
+	WithoutTrash []string `json:"without_trash,omitempty"`
 }
 
 // Schedule says when points are taken, and which are kept.

@@ -12,6 +12,7 @@ use Trinas::Agent qw(number);
 use Trinas::Aliases;
 use Trinas::Disk;
 use Trinas::Names;
+use Trinas::OVA;
 use Trinas::Settings;
 use Trinas::Snapshots;
 use Trinas::TPM;
@@ -50,9 +51,9 @@ sub list_images {
     my $res = [];
     for my $image (@$images) {
         # The match untaints. Snapshot files of a qcow2 chain are not listed separately.
-        next if $image->{path} !~ m!/(\d+)/([^/\s]+\.($formats))\z!;
+        next if $image->{path} !~ m!/(\d+)/([^/\s]+\.($formats|vmdk))\z!;
         my ($owner, $name, $format) = ($1, $2, $3);
-        next if $name =~ m/\Asnap-.*\.qcow2\z/;
+        next if $name =~ m/\Asnap-.*\.qcow2\z/ || $format eq 'vmdk' && !Trinas::OVA::is_temporary($name);
         next if !$vollist && defined($vmid) && $owner ne $vmid;
 
         my $volname = "$owner/$name";
@@ -79,7 +80,8 @@ sub volume_size_info {
     my ($class, $scfg, $storeid, $volname, $timeout) = @_;
 
     my ($vtype, $format) = ($class->parse_volname($volname))[0, 6];
-    return $class->SUPER::volume_size_info($scfg, $storeid, $volname, $timeout) if !Trinas::Volume::is_image($vtype);
+    return $class->SUPER::volume_size_info($scfg, $storeid, $volname, $timeout)
+        if !Trinas::Volume::is_image($vtype) || $format eq 'vmdk'; # the agent cannot read that
 
     my $file = Trinas::Volume::file_of($class, $scfg, $volname, $timeout // $LIMIT->{claim});
     my $size = number($file->{size_bytes});
@@ -167,8 +169,9 @@ sub create_base {
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $fmt, $name, $size) = @_;
 
-    Trinas::Settings::check_format($storeid, $fmt);
-    my $file = Trinas::Names::new_file($storeid, $scfg, $vmid, $fmt, $name);
+    my $file = $name ? undef : Trinas::OVA::new_name($class->get_subdir($scfg, 'images') . "/$vmid", $vmid, $fmt, $size);
+    Trinas::Settings::check_format($storeid, $fmt) if !$file;
+    $file //= Trinas::Names::new_file($storeid, $scfg, $vmid, $fmt, Trinas::Names::completed($scfg, $name, $fmt));
     return Trinas::Names::listed($scfg, $class->SUPER::alloc_image($storeid, $scfg, $vmid, $fmt, $file, $size));
 }
 

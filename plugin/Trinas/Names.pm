@@ -16,6 +16,7 @@ use strict;
 use warnings;
 
 my $DISK = qr{(?:vm|base)-[0-9]+-[^/\s]+};
+my $EXTENSION = qr/\.(?:raw|qcow2|vmdk|subvol)\z/;
 
 sub is_block_name {
     my ($volname) = @_;
@@ -61,12 +62,18 @@ sub check_new {
         . "pvesm add trinas NAME --trinas-mode block --content images,rootdir\n";
 }
 
+# completed adds a missing extension in file mode, as Proxmox's own file storages do from storage API 16 on.
+sub completed {
+    my ($scfg, $name, $format) = @_;
+    return $name && $name !~ $EXTENSION && !is_block_mode($scfg) && PVE::Storage::APIVER() >= 16 ? "$name.$format" : $name;
+}
+
 # new_file returns the file in a guest's directory for a new disk that is requested as $name, with or
 # without an extension.
 sub new_file {
     my ($storeid, $scfg, $vmid, $format, $name) = @_;
 
-    return $name if !$name || $name =~ m/\.(?:raw|qcow2|vmdk|subvol)\z/ || !is_block_name($name);
+    return $name if !$name || $name =~ $EXTENSION || !is_block_name($name);
     die "'$name' is the name of a raw disk: use the format raw, or the name '$name.$format'\n" if $format ne 'raw';
     check_new($storeid, $scfg, $name);
     my ($file) = file_name($name) =~ m!\A\Q$vmid\E/([^/]+)\z!

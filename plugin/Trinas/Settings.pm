@@ -90,11 +90,17 @@ sub dialog {
 # formats returns the supported image formats, and the default.
 sub formats { return [{ raw => 1, qcow2 => 1 }, 'raw'] }
 
+# is_migration tells whether Proxmox is about to send a volume from another node as it is. It refuses a format that is
+# not offered, and cannot convert there. Cloud-init drives are usually qcow2.
+sub is_migration {
+    return scalar(grep { ((caller($_))[3] // '') =~ m/\APVE::Storage::(?:storage_migrate|volume_import_start)\z/ } 1 .. 6);
+}
+
 # offered_formats returns the formats that Proxmox may choose for a storage's new disks (get_formats).
 sub offered_formats {
     my ($scfg) = @_;
 
-    my $offered = $scfg->{'trinas-formats'} // (Trinas::Names::is_block_mode($scfg) ? 'raw' : 'all');
+    my $offered = $scfg->{'trinas-formats'} // (Trinas::Names::is_block_mode($scfg) && !is_migration() ? 'raw' : 'all');
     return { default => 'raw', valid => { raw => 1 } } if $offered eq 'raw';
     my ($valid, $usual) = @{ formats() };
     return { default => $scfg->{format} || $usual, valid => $valid };

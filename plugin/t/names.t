@@ -10,6 +10,7 @@ use FindBin;
 use lib "$FindBin::Bin/lib";
 
 use File::Temp;
+use Sub::Util;
 use Test::More;
 use Trinas::FakeAgent;
 use Trinas::FakeVolume;
@@ -98,6 +99,8 @@ subtest 'Terraform' => sub {
 };
 
 subtest 'refused names' => sub {
+    no warnings 'redefine'; ## no critic (ProhibitNoWarnings)
+    local *PVE::Storage::APIVER = sub { 15 };
     my $advice = qr/the ID 'vms:140\/vm-140-disk-0.raw'.*--trinas-mode block/;
     like(dies(sub { alloc($file, 140, 'vm-140-disk-0') }), $advice, 'allocation in file mode');
     like(dies(sub { receive($file, 'vm-140-disk-0') }), $advice, 'import');
@@ -161,6 +164,37 @@ subtest 'qm disk rescan' => sub {
     is(scalar(@{ $unused->($file, 100, %script) }), 2, 'without the option both would be');
     my %fleecing = ('special-sections' => { fleecing => { 'fleecing-images' => 'vms:vm-110-fleece-0' } });
     is_deeply($unused->($block, 110, ide2 => 'vms:vm-110-cloudinit,media=cdrom', %fleecing), [], 'saved RAM, cloud-init and fleecing');
+};
+
+subtest 'from storage API 16 on, file mode adds a missing extension' => sub {
+    no warnings 'redefine'; ## no critic (ProhibitNoWarnings)
+    local *PVE::Storage::APIVER = sub { 16 };
+    is(alloc($file, 160, 'vm-160-disk-0'), '160/vm-160-disk-0.raw', 'raw');
+    is(alloc($file, 160, 'vm-160-disk-1', 'qcow2'), '160/vm-160-disk-1.qcow2', 'qcow2');
+    is(alloc($block, 160, 'vm-160-disk-2'), 'vm-160-disk-2', 'block mode does not');
+};
+
+subtest 'a migration may bring a qcow2 volume' => sub {
+    my $offers = sub { return $CLASS->get_formats($_[0], 'vms')->{valid}->{qcow2} };
+    my $migrate = Sub::Util::set_subname('PVE::Storage::storage_migrate', sub { return $offers->(@_) });
+    ok($migrate->($block) && !$offers->($block), 'although the dialogs offer none');
+    ok(!$migrate->({ %$block, 'trinas-formats' => 'raw' }), 'unless the admin allows only raw');
+};
+
+# The steps of PVE::GuestImport::extract_disk_from_import_file, for an OVA with several disks.
+subtest 'an OVA import' => sub {
+    my $unpacked = "$images/170/tmp_${$}_170/disk";
+    for my $case ([vmdk => 0], [vmdk => 1], [qcow2 => 0], [raw => 0]) {
+        my ($format, $number) = @$case;
+        Trinas::FakeVolume::put($unpacked, '');
+        system(qw(qemu-img create -q -f), $format, $unpacked, '64M') == 0 or die "qemu-img failed\n";
+        my $name = $CLASS->alloc_image('vms', $block, 170, $format, undef, 1024);
+        like($name, qr/vm-170-unpacked-ova-$number/, "an unpacked $format has a temporary name");
+        rename($unpacked, scalar($CLASS->path($block, $name, 'vms'))) or die "rename: $!\n";
+        is(scalar($CLASS->volume_size_info($block, 'vms', $name)), 64 << 20, '... and its real size') if $format eq 'vmdk';
+    }
+    is(scalar(@{ $CLASS->list_images('vms', $block, 170) }), 4, 'the images of an aborted import are listed');
+    is($CLASS->alloc_image('vms', $block, 171, 'raw', undef, 1024), 'vm-171-disk-0', 'another small disk is not temporary');
 };
 
 done_testing();

@@ -257,7 +257,8 @@ sub dies {
     $CLASS->on_add_hook('vms', $bare);
     is_deeply($agent->asked(), ['POST provide {"create":true,"folders":["images"],"nodes":["pve1","pve2"]}'], 'no content given: the default');
     ok(!exists($bare->{content}), '... and none is written');
-    $CLASS->on_add_hook('vms', scfg('create-subdirs' => 0, 'content-dirs' => { images => 'a//b/' }));
+    my ($warning) = warnings_of(sub { $CLASS->on_add_hook('vms', scfg('create-subdirs' => 0, 'content-dirs' => { images => 'a//b/' })) });
+    like($warning, qr/skip the trash, because content-dirs/, 'disks outside images/');
     is_deeply($agent->asked(), ['POST provide {"create":true,"folders":[],"nodes":["pve1","pve2"]}'], 'no folders');
 
     $CLASS->on_update_hook_full('vms', scfg(), { disable => 1 }, ['nodes'], {});

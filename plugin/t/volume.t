@@ -235,7 +235,7 @@ SKIP: {
     my $agent = agent($scfg);
     my $in = File::Temp->new();
     for my $case (
-        ['alloc vmdk', sub { $CLASS->alloc_image('vms', $scfg, 100, 'vmdk', undef, 1024) }, 'vmdk: use qcow2'],
+        ['alloc vmdk', sub { $CLASS->alloc_image('vms', $scfg, 100, 'vmdk', undef, 4096) }, 'vmdk: use qcow2'],
         ['alloc subvol', sub { $CLASS->alloc_image('vms', $scfg, 100, 'subvol', undef, 0) }, 'subvol: use raw, with a size (as in vms:8)'],
         ['import vmdk', sub { $CLASS->volume_import($scfg, 'vms', $in, '100/vm-100-disk-0.vmdk', 'vmdk+size', undef, undef, 1) }, 'vmdk: use qcow2'],
         ['import subvol', sub { $CLASS->volume_import($scfg, 'vms', $in, '100/subvol-100-disk-0.subvol', 'tar+size') },

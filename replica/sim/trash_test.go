@@ -87,7 +87,7 @@ func TestTrash_KeepsDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3801, 3, largeEntries)
 		g := c.guestDir("v")
-		for _, name := range []string{"vm-100-disk-0.raw", "vm-100-fleece-0.raw", "vm-100-cloudinit.qcow2", "vm-100-state-x.raw", "notes.txt", ".nfs00af"} {
+		for _, name := range []string{"vm-100-disk-0.raw", "vm-100-fleece-0.raw", "vm-100-cloudinit.qcow2", "vm-100-state-x.raw", "vm-100-unpacked-ova-0.vmdk", "notes.txt", ".nfs00af"} {
 			g.trashed(name, blockBytes)
 		}
 		outside := g

@@ -101,8 +101,9 @@ part_released() {
     is "fleecing images of the backup" "$(grep -c 'removing .*fleecing image' <<<"$said")" 2
     ok pvesm free "$(backup_of 9180)"
     ok qm disk unlink 9180 --idlist scsi1 --force 1
+    # In block mode, Proxmox makes the first copy raw too, and would refuse a second move to raw.
     ok qm disk move 9180 scsi0 "$STORAGE" --format qcow2 --delete 1
-    ok qm disk move 9180 scsi0 "$STORAGE" --format raw --delete 1
+    [[ $(volume_of 9180 scsi0) != *.qcow2 ]] || ok qm disk move 9180 scsi0 "$STORAGE" --format raw --delete 1
     local disk
     disk=$(volume_of 9180 scsi0)
     is "the moved disk" "$(bytes "$disk")" 9

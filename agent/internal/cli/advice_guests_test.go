@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"os"
 	"strings"
 
 	"trinas/agent/internal/agenttest"
@@ -33,7 +34,12 @@ func adviseOnProtection(a *admin) {
 	office.remove(guestFile(102))
 	office.says("image rm vm "+agenttest.ImagePath(102, 0)+" --yes", "")
 	office.file(guestFile(101), "scsi0: local-lvm:vm-101-disk-0\nunused0: fast:101/vm-101-disk-0.raw\n")
+	storages, err := os.ReadFile(office.proxmox + "/storage.cfg")
+	a.must(err)
+	office.file("storage.cfg", string(storages)+"\ntrinas: odd\n\ttrinas-volume vm\n\tcontent-dirs images=disks\n")
 
+	bypassed := office.problem("trash-bypassed")
+	bypassed.follow("volume set")
 	unused, unprotected := office.problem("exception-unused"), office.problem("guest-unprotected")
 	unused.follow("protect", "NUMBER", unused.Guests)
 	unprotected.follow("protect", "NUMBER", unprotected.Guests)
@@ -43,8 +49,8 @@ func adviseOnProtection(a *admin) {
 	if there, _ := atSource.command("mirror remove", "MIRROR", "office", "NUMBER", atSource.Guests); there != remove {
 		a.t.Errorf("the source advises %q, and the mirror %q", there, remove)
 	}
-	far.says(remove+" --yes", "Deleted")                                    // it asks at a terminal
-	for _, followed := range []*advised{unused, unprotected, p, atSource} { // together, because each takes a round
+	far.says(remove+" --yes", "Deleted")                                              // it asks at a terminal
+	for _, followed := range []*advised{bypassed, unused, unprotected, p, atSource} { // together, because each takes a round
 		followed.ends()
 	}
 

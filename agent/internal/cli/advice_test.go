@@ -37,7 +37,7 @@ var adviceScenarios = []adviceScenario{
 	{"disks", []string{"node-diskless", "replica-failed", "replica-damaged", "file-damaged"}, adviseOnDisks},
 	{"space", []string{"volume-near-quota", "volume-full", "writes-refused", "bad-blocks"}, adviseOnSpace},
 	{"pools", []string{"pool-failed", "pool-move-failed", "pool-missing"}, adviseOnPools},
-	{"protection", []string{"exception-unused", "guest-unprotected", "guest-not-mirrored", "mirror-paused"}, adviseOnProtection},
+	{"protection", []string{"exception-unused", "guest-unprotected", "trash-bypassed", "guest-not-mirrored", "mirror-paused"}, adviseOnProtection},
 	{"restore tests", []string{"test-failed", "guest-untested", "test-copy-left"}, adviseOnRestoreTests},
 }
 

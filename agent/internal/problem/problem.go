@@ -125,6 +125,8 @@ var (
 		Meaning: "Guests of a protected volume get no restore points."})
 	PointOverdue = declare(Kind{Name: "point-overdue", Severity: replica.Warning,
 		Meaning: "The restore points of guests are overdue."})
+	TrashBypassed = declare(Kind{Name: "trash-bypassed", Severity: replica.Warning,
+		Meaning: "The option content-dirs of a storage keeps its removed disks out of the trash."})
 	ExceptionUnused = declare(Kind{Name: "exception-unused", Severity: replica.Warning,
 		Meaning: "An exception to a volume's schedule names a guest that does not exist."})
 	WriteSurge = declare(Kind{Name: "write-surge", Severity: replica.Warning,

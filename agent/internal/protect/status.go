@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"trinas/agent/control"
@@ -82,6 +83,11 @@ func (v guestVolume) describe(inv inventory, holders []holder, failures map[stri
 	settings := v.node.Settings(v.ID)
 	out := control.VolumeProtection{Volume: v.Name, TrashSec: int64(v.node.TrashTime(v.ID) / time.Second), Schedule: decodeSchedule(settings[cluster.PointsSetting]).describe(),
 		WhenFull: cmp.Or(settings[cluster.WhenFullSetting], whenFullDelete), Guests: []control.GuestProtection{}}
+	for _, id := range slices.Sorted(maps.Keys(inv.storages)) {
+		if s := inv.storages[id]; s.in.ID == v.ID && out.TrashSec > 0 && !strings.HasPrefix(s.Dir("images")+"/", "images/") {
+			out.WithoutTrash = append(out.WithoutTrash, id)
+		}
+	}
 	used := map[string]bool{}
 	for _, g := range holders {
 		used[g.ID] = g.excepted && !g.former
@@ -213,6 +219,11 @@ func (s *Service) Problems() (problems []replica.Problem) {
 			problems = append(problems, problem.OfGuests(ids, problem.ExceptionUnused.Problem(object,
 				fmt.Sprintf("end each with trinas protect %s --guest NUMBER --inherit, or set it again for the new guest", v.Volume),
 				"volume %s: exceptions name guests that do not exist, or no longer have that number: %s", v.Volume, problem.NameGuests(ids))))
+		}
+		if len(v.WithoutTrash) > 0 {
+			problems = append(problems, problem.TrashBypassed.Problem(object,
+				fmt.Sprintf("move its disks to a storage without that option, and remove it; or accept this with trinas volume set %s --trash off", v.Volume),
+				"volume %s: removed disks of storage %s skip the trash, because content-dirs puts them outside images/", v.Volume, strings.Join(v.WithoutTrash, ", ")))
 		}
 		if v.Error != "" && v.Guests == nil {
 			problems = append(problems, problem.PointOverdue.Problem(object, v.Error,

@@ -25,8 +25,10 @@ var (
 	// diskName also matches the name that an NFS client gives a removed file that is still open.
 	diskName = regexp.MustCompile(`\.(raw|qcow2|vmdk|img)$|^\.nfs[0-9a-f]+$`)
 	// scratchName matches the images that Proxmox creates again when it needs them: those for backup
-	// fleecing and cloud-init, and saved memory.
-	scratchName = regexp.MustCompile(`^vm-[0-9]+-(fleece-[0-9]+|cloudinit|state-.*)\.[a-z0-9]+$`)
+	// fleecing and cloud-init, saved memory, and the unpacked disks of an OVA.
+	scratchName = regexp.MustCompile(`^vm-[0-9]+-(fleece-[0-9]+|cloudinit|state-.*|unpacked-ova-[0-9]+)\.[a-z0-9]+$`)
+	// scratchDir is where Proxmox unpacks an OVA.
+	scratchDir = regexp.MustCompile(`^images/[0-9]+/tmp_[0-9]+_[0-9]+/`)
 )
 
 // TrashPath returns the path that a Remove or Rename takes away, if that can be a guest's disk.
@@ -39,7 +41,7 @@ func TrashPath(v *volume.Volume, op *volume.Op) string {
 		return ""
 	}
 	file := path.Join(v.Path(dir), name)
-	if !strings.HasPrefix(file, "images/") || len(file) > volume.TargetBytes {
+	if !strings.HasPrefix(file, "images/") || scratchDir.MatchString(file) || len(file) > volume.TargetBytes {
 		return ""
 	}
 	return file

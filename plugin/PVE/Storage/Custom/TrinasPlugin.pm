@@ -128,6 +128,9 @@ sub folders_of {
         die "storage '$storeid' uses directory '$folder' for $of->{$folder} and for $type\n" if $of->{$folder};
         $of->{$folder} = $type;
     }
+    warn "removed disks of storage '$storeid' skip the trash, because content-dirs puts them outside 'images': "
+        . "leave 'images=' out of that option\n"
+        if grep { $of->{$_} eq 'images' && !m!\Aimages(?:/|\z)! } keys %$of;
     return [] if defined($scfg->{'create-subdirs'}) && !$scfg->{'create-subdirs'};
     return [sort keys %$of];
 }

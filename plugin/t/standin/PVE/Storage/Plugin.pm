@@ -121,7 +121,11 @@ sub volume_has_feature {
     return $format eq 'qcow2' && "$feature $state" =~ m/^(?:snapshot current|snapshot snap|copy snap)$/ ? 1 : undef;
 }
 
-sub volume_size_info { my ($class, $scfg, $storeid, $volname) = @_; return -s $class->filesystem_path($scfg, $volname) }
+sub volume_size_info {
+    my ($class, $scfg, $storeid, $volname) = @_;
+    my $path = $class->filesystem_path($scfg, $volname);
+    return $path =~ m/\.vmdk\z/ && qx(qemu-img info '$path') =~ m/\((\d+) bytes/ ? $1 : -s $path;
+}
 
 # put makes a file of a size.
 sub put {

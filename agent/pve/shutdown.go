@@ -72,3 +72,9 @@ func (d Dir) RequestedDisarm() (status ManagerStatus, mode string, err error) {
 	}
 	return status, mode, err
 }
+
+// HasHAMaster reports whether a CRM holds the master's lock. The agent's proxy has no right to do this.
+func (d Dir) HasHAMaster() bool {
+	_, err := d.files().list("priv/lock/ha_manager_lock")
+	return err == nil
+}

@@ -2,6 +2,7 @@ package main
 
 // The cases of the part "site". Each finds the hosts as the one before has left them. site/install.sh creates the
 // guests: 10N are HA's, 20N are in the volume without HA, and 30N are on local storage. N is their first host.
+// 105 is on n2, and has onboot, but the admin has stopped it in HA.
 
 const (
 	suspended       = "trinas health --json | grep ha-suspended"
@@ -13,8 +14,9 @@ func (s *site) allGuestsStopped() {
 	s.awaitEvents("101 stopped", "102 stopped", "103 stopped", "104 stopped", "201 stopped", "301 stopped")
 }
 
-// onBattery has the slowest guest on n4, which has no replica.
+// onBattery has the slowest guests on n4, which has no replica. HA itself would kill 104 after a minute.
 func (s *site) onBattery() {
+	s.run("n1", "sed -i 's/ 1s$/ 150s/' /etc/pve/nodes/n4/*/104.conf")
 	s.run("n1", "echo 'ups.status: OB LB' >/shared/ups.seq")
 	s.awaitOff(allHosts)
 	s.allGuestsStopped()
@@ -22,7 +24,7 @@ func (s *site) onBattery() {
 	for _, m := range s.machines.List {
 		s.awaitEvents(m.Name + ": alert .*test message")
 	}
-	s.noEvent("alert|started|shutdown_policy", "test message", "OK: no problems", "settings of trinas shutdown",
+	s.noEvent("alert|started|shutdown_policy|keeps its lock", "test message", "OK: no problems", "settings of trinas shutdown",
 		"is slow") // on a busy machine
 }
 
@@ -47,10 +49,13 @@ func (s *site) bootAlone() {
 func (s *site) recoverGuest() {
 	s.boot("n2 n3")
 	s.await("n1 n2 n3", suspended)
+	s.run("n1", "sed -i 's/ 150s$/ 1s/' /etc/pve/nodes/n4/*/104.conf")
+	s.await("n2", "journalctl -b -u trinas-startup | grep 'HA is not armed yet'")
 	s.run("n1", "rm /shared/stale-lock")
 	s.awaitEvents("CRM got arm-ha", "n1: 101 started", "n2: 102 started", "n3: 103 started", "n3: 104 started")
 	s.await("n1 n2 n3", haIsRestored+" && ! "+suspended)
-	s.noEvent("shutdown_policy")
+	s.await("n2", "systemctl is-active pve-guests")
+	s.noEvent("shutdown_policy|105 started")
 	s.run("n1", "pvenode startall")
 	s.awaitEvents("201 started")
 }
@@ -67,7 +72,7 @@ func (s *site) olderHA() {
 	s.boot("n1 n2 n3")
 	s.await("n1", haIsRestored)
 	s.awaitEvents("101 started", "102 started", "103 started", "104 started", "201 started", "301 started")
-	s.noEvent("CRM got|stayed off")
+	s.noEvent("CRM got|stayed off|105 started|keeps its lock")
 }
 
 // lastResort runs two cases at once. n4 has no guest of HA any more, so it has no watchdog.

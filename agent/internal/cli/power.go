@@ -13,7 +13,7 @@ import (
 	"trinas/agent/internal/power"
 )
 
-// This file has the commands that trinas-announce.service and trinas-shutdown.service run.
+// This file has the commands that units run at a host's shutdown.
 
 func (c *cli) awaitGuestsCommand() *cobra.Command {
 	return &cobra.Command{
@@ -51,6 +51,21 @@ func (c *cli) announceShutdownCommand() *cobra.Command {
 				return nil
 			}
 			return power.OfHost(c.socket).Publish()
+		},
+	}
+}
+
+func (c *cli) awaitHAMasterCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "await-ha-master",
+		Short:  "At the site's shutdown, keep the quorum until HA's master has ended",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if isHostStopping(cmd.Context()) {
+				c.haHost(configForUnit()).AwaitMaster(cmd.Context())
+			}
+			return nil
 		},
 	}
 }

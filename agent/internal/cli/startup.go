@@ -32,7 +32,7 @@ func (c *cli) awaitStorageCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("guests do not wait for their volumes: %w; see systemctl status pve-cluster", err)
 			}
-			boot := power.Boot{Agent: c.client(), Limit: time.Duration(cfg.Node.StartupWait), Say: c.tellConsole,
+			boot := power.Boot{Agent: c.client(), Limit: time.Duration(cfg.Node.StartupWait), Say: c.tellConsole, HA: c.haHost(cfg).StillDisarmed,
 				Run: func(ctx context.Context, program string, args ...string) ([]byte, error) {
 					return exec.CommandContext(ctx, program, args...).CombinedOutput()
 				}}

@@ -1,8 +1,9 @@
 // Package disarm keeps Proxmox HA from blocking the shutdown of a whole site, and undoes that after the boot.
 //
 // From pve-ha-manager 5.1.3 on, "disarm-ha ignore" releases the watchdogs, and leaves HA's guests to Proxmox's
-// ordinary stop. Without it, the policy "failover" replaces "migrate", which would wait forever for a host to
-// migrate to. Unlike "freeze", both let HA recover the guests of a host that does not boot again.
+// ordinary stop, which follows their own timeouts. HA itself would kill them after 60 s. With an older HA, the policy
+// "failover" replaces "migrate", which would wait forever for a host to migrate to. Unlike "freeze", both let HA recover
+// the guests of a host that does not boot again.
 //
 // The policy "freeze" is always replaced. With it, a disarmed LRM opens its watchdog again at the shutdown, and waits
 // forever for the disarmed CRM to freeze its guests.
@@ -30,6 +31,8 @@ const (
 	commandTimeout     = 15 * time.Second
 )
 
+var errNoQuorum = errors.New("this host has no quorum (see pvecm status)")
+
 // Host is one Proxmox host.
 type Host struct {
 	Dir  pve.Dir
@@ -52,11 +55,12 @@ func (h Host) settings() (s settings, err error) {
 	return s, err
 }
 
-// quorum fails if this host cannot change HA. A host without a cluster can.
+// quorum fails if this host cannot change HA. A host without a cluster can. While pmxcfs starts, .members names no cluster.
 func (h Host) quorum() (pve.Quorum, error) {
 	q, err := h.Dir.Quorum()
-	if err == nil && !q.Quorate && len(q.Online)+len(q.Addresses) > 0 {
-		err = errors.New("this host has no quorum (see pvecm status)")
+	_, noCluster := h.Dir.Corosync()
+	if err == nil && !q.Quorate && (noCluster == nil || len(q.Online)+len(q.Addresses) > 0) {
+		err = errNoQuorum
 	}
 	return q, err
 }

@@ -110,3 +110,14 @@ func TestSuspend_NeverHangs(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a host whose pmxcfs has not found its cluster yet writes nothing.
+func TestQuorum_WhileStarting(t *testing.T) {
+	s := &site{t: t, dir: t.TempDir()}
+	s.write(".members", `{"nodename": "n1", "version": 0}`)
+	_, single := s.host("n1").quorum()
+	s.write("corosync.conf", "totem {\n}\n")
+	if _, starting := s.host("n1").quorum(); single != nil || starting == nil {
+		t.Errorf("without a cluster: %v; with one: %v", single, starting)
+	}
+}

@@ -17,7 +17,7 @@ func (h Host) Restore(ctx context.Context, uptime func() time.Duration) {
 	var said string
 	for wasUndone := false; ; {
 		undone, err := h.restore(ctx, time.Now().Add(-uptime()), wasUndone)
-		if wasUndone = undone; err == nil {
+		if wasUndone = undone; err == nil || errors.Is(err, errNoQuorum) { // every boot begins without one
 			said = ""
 		} else if err.Error() != said {
 			said = err.Error()
@@ -27,6 +27,17 @@ func (h Host) Restore(ctx context.Context, uptime func() time.Duration) {
 			return
 		}
 	}
+}
+
+// StillDisarmed reports whether HA ignores its guests because of a shutdown, and whether this host has a quorum.
+func (h Host) StillDisarmed() (disarmed, quorate bool) {
+	records, _ := h.Dir.Shutdowns() // Restore reports these errors
+	status, _ := h.Dir.ManagerStatus()
+	for _, r := range records {
+		disarmed = disarmed || r.Disarmed && status.Disarmed() == ourMode
+	}
+	_, err := h.quorum()
+	return disarmed, err == nil
 }
 
 // restore takes one step, and reports whether HA is as it was. The records are removed the second time, because a

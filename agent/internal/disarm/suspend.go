@@ -162,3 +162,21 @@ func withChanges(s, other pve.Shutdown) pve.Shutdown {
 	s.DisarmBefore, s.PolicyBefore = cmp.Or(s.DisarmBefore, other.DisarmBefore), cmp.Or(s.PolicyBefore, other.PolicyBefore)
 	return s
 }
+
+// masterTimeout outlasts the round that HA's master completes before it ends.
+const masterTimeout = 15 * time.Second
+
+// AwaitMaster keeps this host's vote until a master that also shuts down has released its lock, which needs the quorum.
+// The next boot would otherwise have no master for two minutes.
+func (h Host) AwaitMaster(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, masterTimeout)
+	defer cancel()
+	for {
+		records, _ := h.Dir.Shutdowns() // no error may hold the shutdown up
+		status, _ := h.Dir.ManagerStatus()
+		_, err := h.quorum()
+		if err != nil || time.Now().After(records[strings.ToLower(status.Master)].Due) || !h.Dir.HasHAMaster() || !pause(ctx, time.Second/2) {
+			return
+		}
+	}
+}

@@ -1,7 +1,7 @@
 // Package power orders a host's boot and shutdown around its guests' storage: guests start once their volumes are
 // served, and the node stays while other nodes' guests need it.
 //
-// It must never wait without a limit, and leaves starting and stopping guests to Proxmox.
+// It must never wait without a limit while guests could start, and leaves starting and stopping guests to Proxmox.
 //
 // Floor 6.
 package power

@@ -24,11 +24,13 @@ type Boot struct {
 	Agent Agent
 	Limit time.Duration
 	Say   func(line string)
+	// HA reports whether HA still ignores its guests because of trinas shutdown, and whether this host has a quorum.
+	HA func() (disarmed, quorate bool)
 	// Run runs a program of systemd, and returns its output.
 	Run func(ctx context.Context, program string, args ...string) ([]byte, error)
 }
 
-// AwaitStorage waits until this node serves the volumes of the guests. If it has to wait, the guests that need no volume
+// AwaitStorage waits until HA is armed, and this node serves the volumes of the guests. If it has to wait, the guests that need no volume
 // start meanwhile. It returns the guests that still lack a volume at the limit, or when ctx ends. After the boot, it
 // does nothing.
 func (b Boot) AwaitStorage(ctx context.Context, guests BootGuests) (lacking []Guest) {
@@ -41,6 +43,7 @@ func (b Boot) AwaitStorage(ctx context.Context, guests BootGuests) (lacking []Gu
 		startEarly()
 		b.Say(line + "; to end the wait, run systemctl stop trinas-startup")
 	}
+	b.awaitArming(ctx, guests, waiting)
 	await(ctx, b.Limit, "before guests start", waiting, func(ctx context.Context) (reasons []string) {
 		st, err := b.Agent.Status(ctx)
 		byVolume := map[string]string{}

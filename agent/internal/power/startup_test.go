@@ -201,3 +201,25 @@ func TestStayedOff_NoDisk(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 }
+
+// Goal: Proxmox starts no guest of HA until that is armed again, however late the quorum comes. Other hosts do not wait.
+func TestAwaitArming(t *testing.T) {
+	const stopped = "vm: 100\n\tstate stopped\n"
+	for _, c := range []struct {
+		resources           string
+		quorum, armed, want time.Duration
+	}{
+		{stopped, 0, time.Minute, time.Minute},
+		{stopped, time.Hour, 63 * time.Minute, 63 * time.Minute},
+		{stopped, 0, time.Hour, armingTimeout},
+		{"vm: 200\n\nvm: 201\n", 0, time.Hour, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			b := Boot{HA: func() (bool, bool) { return time.Since(began) < c.armed, time.Since(began) >= c.quorum }}
+			if b.awaitArming(t.Context(), bootGuestsOf(t, c.resources, onVolume), func(string) {}); time.Since(began) != c.want {
+				t.Errorf("%+v: it has waited for %s", c, time.Since(began))
+			}
+		})
+	}
+}

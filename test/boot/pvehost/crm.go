@@ -13,7 +13,8 @@ const (
 	// fenceRounds is how long a host is offline before it is fenced. The real HA waits for 6 to 12 rounds.
 	fenceRounds = 2
 	// staleLock keeps all CRMs waiting, as the lock of a dead master does for two minutes. The test decides for how long.
-	staleLock = sharedDir + "stale-lock"
+	staleLock  = sharedDir + "stale-lock"
+	masterLock = pveDir + "priv/lock/ha_manager_lock"
 )
 
 // status is ha/manager_status.
@@ -26,7 +27,7 @@ type status struct {
 
 type service struct {
 	Node   host   `json:"node"`
-	State  string `json:"state"` // started, freeze, migrate or fence
+	State  string `json:"state"` // started, stopped, freeze, migrate or fence
 	Target host   `json:"target,omitempty"`
 }
 
@@ -46,11 +47,17 @@ func (h host) crm(ctx context.Context) error {
 		if err != nil {
 			continue
 		}
+		warn(os.MkdirAll(masterLock, 0o700))
 		// A signal does not shorten a round.
 		for offlineRounds := map[host]int{}; ctx.Err() == nil && quorate(); time.Sleep(round) {
 			warn(h.manage(offlineRounds))
 		}
 		crmWatchdog.close()
+		if quorate() {
+			warn(os.Remove(masterLock))
+		} else {
+			h.event("the master keeps its lock")
+		}
 		warn(master.Close())
 	}
 	return nil
@@ -120,6 +127,7 @@ func (h host) takeCommands(s *status) error {
 // advance takes a service to its next state. target is a host that can take it, or "".
 func (v *service) advance(g guest, target host, hostIsDead bool) error {
 	switch mode := v.Node.lrmMode(); {
+	case v.State == "stopped":
 	case v.State == "freeze": // without a time limit
 		if mode == "active" {
 			v.State = "started"

@@ -72,7 +72,7 @@ func (h host) lrmRound(s status, mode string, stopsGuests bool) {
 		if v.Node == h {
 			own = append(own, guestOf(sid))
 		}
-		if (v.Node == h || v.Target == h) && v.State != "freeze" {
+		if (v.Node == h || v.Target == h) && v.State != "freeze" && v.State != "stopped" {
 			active++
 		}
 	}

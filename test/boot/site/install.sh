@@ -24,6 +24,9 @@ create_cluster() (
         printf 'vm: 10%s\n\tmax_relocate 2\n\tmax_restart 0\n\n' $i >>ha/resources.cfg
         services="$services,\"vm:10$i\":{\"node\":\"n$i\",\"state\":\"freeze\"}" # until their disks exist
     done
+    guest n2 105 local 1 0s
+    printf 'vm: 105\n\tstate stopped\n' >>ha/resources.cfg
+    services="$services,\"vm:105\":{\"node\":\"n2\",\"state\":\"stopped\"}"
     echo "{\"service_status\":{${services#,}}}" >ha/manager_status
     guest n1 201 vms 1 1s
     guest n1 301 local 1 0s

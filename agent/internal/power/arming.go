@@ -1,0 +1,32 @@
+package power
+
+import (
+	"context"
+	"time"
+
+	"trinas/agent/internal/problem"
+)
+
+// armingTimeout covers the two minutes for which a dead master keeps HA's lock.
+const armingTimeout = 5 * time.Minute
+
+// awaitArming waits while HA is still disarmed by trinas shutdown. Proxmox would otherwise start HA's guests that have
+// onboot, even those that the admin has stopped. The time without a quorum does not count, because no guest starts then.
+func (b Boot) awaitArming(ctx context.Context, guests BootGuests, say func(string)) {
+	if len(guests.onBootInHA) == 0 {
+		return
+	}
+	for hadQuorum := false; !hadQuorum && ctx.Err() == nil; {
+		hadQuorum = true
+		reasons := await(ctx, armingTimeout, "before guests start", say, func(context.Context) []string {
+			disarmed, quorate := b.HA()
+			if hadQuorum = hadQuorum && quorate; !disarmed {
+				return nil
+			}
+			return []string{"HA is not armed yet, so Proxmox would start these of its guests even if they were stopped: " + problem.NameGuests(guests.onBootInHA)}
+		})
+		if len(reasons) == 0 {
+			return
+		}
+	}
+}

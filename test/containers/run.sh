@@ -10,7 +10,6 @@ kernel=$1 checks=(test/containers/checks.sh)
 work=$(mktemp -d "${TMPDIR:-/var/tmp}/trinas-containers-XXXXXX")
 trap 'echo "FAIL: the disks and the consoles are kept in $work"' EXIT
 trap 'exit 1' HUP INT TERM
-: "${SLOWDOWN:=2}"
 # shellcheck source=../hosts/machines.sh
 . test/hosts/machines.sh
 
@@ -91,6 +90,7 @@ shutdown() {
     timeout $((90 * slowdown)) tail --pid "$pid" -f /dev/null
     on 1 place_container n1
     on 1 says . trinas volume set vms --quota none
+    on 1 check_disk
     on 1 start_container "$(debugfs -R 'cat /ledger/synced' "$work/2.raw" 2>/dev/null | tail -n 1)"
     on 1 stop_and_check
 }

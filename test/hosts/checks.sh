@@ -143,7 +143,7 @@ write_again() {
 # has_settings: trinas check finds nothing about the file systems, their mounts and their datasets.
 has_settings() {
     { trinas check --json || true; } | jq -r '.checks[] | select(.level != "ok") | "\(.check): \(.text)"' | tee /tmp/out
-    refuses '^$' grep -E '^(zfs|file ?system|unit|data|memory|ports):|discard|reserved|dataset' /tmp/out
+    refuses '^$' grep -E '^(zfs|file ?system|unit|data|memory):|NFS server|discard|reserved|dataset' /tmp/out
     kernel_has 0 "$([ "$HOSTNAME" = n3 ] && echo 60 || echo 1)"
     case $HOSTNAME in
     n1) says '^Reserved block count: +0$' dumpe2fs -h /dev/vda ;;

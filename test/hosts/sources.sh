@@ -99,7 +99,8 @@ former_zfs_disk() {
     mount -a 2>/dev/null
     umount /srv/old
     cp /tmp/fstab /etc/fstab
-    dd if=/dev/zero of=$spare bs=1M count=1 conv=fsync status=none
+    wipefs -q --all $spare
+    has_zfs_labels
     printf '[defaults]\nlazy_journal_init = true\n[fs_types]\next4 = {\nfeatures = extent,uninit_bg\n}\n' >/tmp/mke2fs.conf # for speed
     MKE2FS_CONFIG=/tmp/mke2fs.conf says erases trinas prepare $spare --pool old --dir /srv/old --yes
     refuses '^0$' has_zfs_labels

@@ -46,7 +46,8 @@ give_way_to_nfs_server() {
 # describe_host leaves out logs, caches and backups.
 describe_host() {
     find /etc /mnt /opt /root /srv /usr /var -xdev \( -path /var/log -o -path /var/cache -o -path /var/tmp -o -path /usr/lib/modules \
-        -o -path /etc/lvm/archive -o -path /etc/lvm/backup -o -path /var/lib/nfs \) -prune -o ! -name '*-' ! -name '*-old' -print | sort
+        -o -path /etc/lvm/archive -o -path /etc/lvm/backup -o -path /var/lib/nfs -o -path /var/lib/apt \) -prune \
+        -o ! -name '*-' ! -name '*-old' -print | sort
     find /etc -path /etc/lvm -prune -o -type f ! -name '*-' ! -name zpool.cache -print0 | sort -z | xargs -0 cksum
     grep . /sys/kernel/mm/lru_gen/enabled /proc/sys/vm/{swappiness,dirty_*} /proc/sys/net/core/[rw]mem_*
     ss -Hltn 'sport < 32768' | awk '{ print $4 }' | sort

@@ -68,7 +68,7 @@ reboot_hosts 1 2 3
 on_all write_again
 on 1 trinas verify vms
 
-on 1 sh -ec 'trinas volume delete vms --yes; trinas volume delete bulk --yes'
+on 1 sh -ec 'trinas volume delete vms --yes --force; trinas volume delete bulk --yes --force' # qemu-io deactivates no image
 on 3 sh -ec 'systemctl -q --no-reload disable nfs-server; rm /etc/pve/nodes/n3/qemu-server/100.conf'
 on_all uninstall
 reboot_hosts 1 2 3

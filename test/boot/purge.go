@@ -49,7 +49,7 @@ func (t *trial) purge(ctx context.Context) error {
 	data := 0
 	for _, path := range after {
 		switch {
-		case slices.Contains(before, path), path == "/var/lib/trinas": // the first start has created it, and it is empty
+		case slices.Contains(before, path):
 		case strings.HasPrefix(path, "/srv/trinas/"):
 			data++
 		default:

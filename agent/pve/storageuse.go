@@ -18,7 +18,7 @@ type StorageUse struct {
 }
 
 var (
-	devicePath = regexp.MustCompile(`/dev/[^,\s]+`)
+	devicePath = regexp.MustCompile(`/dev/[^,\s"']+`)
 	pciAddress = regexp.MustCompile(`\b([0-9a-f]{4,}:)?([0-9a-f]{2}:[0-9a-f]{2}(\.[0-7])?)\b`)
 )
 

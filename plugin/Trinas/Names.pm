@@ -65,7 +65,7 @@ sub check_new {
 # completed adds a missing extension in file mode, as Proxmox's own file storages do from storage API 16 on.
 sub completed {
     my ($scfg, $name, $format) = @_;
-    return $name && $name !~ $EXTENSION && !is_block_mode($scfg) && PVE::Storage::APIVER() >= 16 ? "$name.$format" : $name;
+    return $name && $name !~ $EXTENSION && !is_block_mode($scfg) && PVE::Storage->APIVER() >= 16 ? "$name.$format" : $name;
 }
 
 # new_file returns the file in a guest's directory for a new disk that is requested as $name, with or

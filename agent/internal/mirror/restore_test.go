@@ -140,13 +140,13 @@ func TestConfigFilter(t *testing.T) {
 		{"vm", "scsi0: a:100/d.raw,format=qcow2,size=1G,import-from=/dev/sda\nscsi1: /dev/sda\nscsi2: local-lvm:vm-7-disk-0\nscsi3: a:100/d.raw,file=/dev/sda\n" +
 			"scsi4: file=/dev/sda,file=a:100/d.raw\nide2: /dev/sda,media=cdrom\nunused0: local:7/x.raw\n", "",
 			"scsi0: b:100/d.raw,size=1G\nscsi4: b:100/d.raw\nide2: none,media=cdrom\n"},
-		{"vm", "name: a\rargs: -S\ncores: 1\ncores: 2\n[PENDING]\nargs: -S\n", "", "cores: 1\n"},
-		{"ct", "unprivileged: 1\nunprivileged: 0\nrootfs: a:100/d.raw,size=1G\nmp0: /,mp=/host\nlxc.hook.pre-start = /bin/sh\nlxc.mount.entry: / host none bind\n" +
+		{"vm", "name: a\rargs: -S\ncores: 2\ncores: 1\n[PENDING]\nargs: -S\n", "", "cores: 1\n"},
+		{"ct", "unprivileged: 0\nunprivileged: 1\nrootfs: a:100/d.raw,size=1G\nmp0: /,mp=/host\nlxc.hook.pre-start = /bin/sh\nlxc.mount.entry: / host none bind\n" +
 			"dev0: /dev/sda\nfeatures: nesting=1,mount=nfs,mknod=1\n", "",
 			"unprivileged: 1\nrootfs: b:100/d.raw,size=1G\nfeatures: nesting=1\n"},
 		{"ct", "unprivileged: 1\nmp0: a:100/d.raw,mp=/../x\nostype: ../x\ntimezone: ../../etc/hostname\nstartup: order=1,up=99999999\nlxc.environment.runtime: PATH\n", "",
 			"unprivileged: 1\nstartup: order=1,up=600\nunused0: b:100/d.raw\n"},
-		{"ct", "rootfs: a:100/d.raw\nunprivileged: 0\nunprivileged: 1\n", "", ""},
+		{"ct", "rootfs: a:100/d.raw\nunprivileged: 1\nunprivileged: 0\n", "", ""},
 		// A guest that returns keeps what this site had given it.
 		{"vm", "cores: 4\nargs: -theirs\nscsi0: a:100/d.raw\n", "args: -ours\ncores: 2\nonboot: 1\nlock: rollback\nscsi0: b:100/old.raw\nscsi1: zfs:cache,backup=0\nscsi2: b:100/gone.raw\n",
 			"cores: 4\nscsi0: b:100/d.raw\nargs: -ours\nscsi1: zfs:cache,backup=0\n"},
@@ -191,7 +191,7 @@ func TestConfigFilter_WholeOrTold(t *testing.T) {
 		"mp0: /srv,mp=/srv":              `"mp0: /srv,mp=/srv": the guest lacks`,
 		"ostype: ../x":                   `"ostype: ../x": Proxmox's format`,
 		"startup: up=99999999":           `"startup: up=99999999" to up=600`,
-		"cores: 1\ncores: 2":             `"cores: 2": its key is repeated`,
+		"cores: 1\ncores: 2":             `"cores: 1": its key is repeated`,
 		"future: 1":                      `"future: 1": trinas does not know`,
 		"net0: name=eth0,bridge=../eth0": "lacks this interface",
 	} {

@@ -102,7 +102,7 @@ func TestRestore_FromTrash(t *testing.T) {
 
 		done := s.restore(control.RestoreRequest{Guest: "100"})
 		restored := edited(conf, "scsi2: local-lvm:vm-100-disk-9,backup=0\n", "", "vmgenid: old", "vmgenid: new")
-		s.expectConfig(done, restored)
+		s.expectConfig(done, edited(edited(restored, "\n", "\r\n"), "new\r", "new")) // only that line is edited
 		if done.Undo != "" || string(done.Config.Firewall) != "[OPTIONS]\nenable: 1\n" || len(done.Notes) != 1 || !strings.Contains(done.Notes[0], "scsi2") {
 			t.Errorf("%+v", done)
 		}

@@ -50,7 +50,7 @@ func (s *site) recoverGuest() {
 	s.boot("n2 n3")
 	s.await("n1 n2 n3", suspended)
 	s.run("n1", "sed -i 's/ 150s$/ 1s/' /etc/pve/nodes/n4/*/104.conf")
-	s.await("n2", "journalctl -b -u trinas-startup | grep 'HA is not armed yet'")
+	s.await("n2", "journalctl -b -u trinas-ha-armed | grep 'HA is not armed yet'")
 	s.run("n1", "rm /shared/stale-lock")
 	s.awaitEvents("CRM got arm-ha", "n1: 101 started", "n2: 102 started", "n3: 103 started", "n3: 104 started")
 	s.await("n1 n2 n3", haIsRestored+" && ! "+suspended)

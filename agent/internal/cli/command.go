@@ -100,7 +100,7 @@ func (c *cli) addCommands(root *cobra.Command) {
 
 	// These are hidden. The units and the package's scripts run them.
 	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand(), loopCommand(), c.restoreHACommand())
-	root.AddCommand(c.awaitStorageCommand(), c.announceShutdownCommand(), c.awaitGuestsCommand(), c.awaitHAMasterCommand(), c.kernelSettingsCommand())
+	root.AddCommand(c.awaitStorageCommand(), c.awaitArmingCommand(), c.announceShutdownCommand(), c.awaitGuestsCommand(), c.awaitHAMasterCommand(), c.kernelSettingsCommand())
 }
 
 // help is what a command does that only has others under it; its Args refuse unknown ones.

@@ -22,21 +22,11 @@ func (c *cli) awaitStorageCommand() *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg := configForUnit()
-			dir := pve.Dir(cfg.PVE.Dir)
-			if dir == "" || !dir.Present() {
-				return nil
+			boot, guests, err := c.readBoot(pve.Dir(configForUnit().PVE.Dir))
+			if guests == nil {
+				return err
 			}
-			fstab, _ := os.ReadFile("/etc/fstab") // a missing file mounts nothing
-			guests, err := power.ReadBootGuests(dir, ha.LocalNode(dir, cfg.Node.Name), string(fstab))
-			if err != nil {
-				return fmt.Errorf("guests do not wait for their volumes: %w; see systemctl status pve-cluster", err)
-			}
-			boot := power.Boot{Agent: c.client(), Limit: time.Duration(cfg.Node.StartupWait), Say: c.tellConsole, HA: c.haHost(cfg).StillDisarmed,
-				Run: func(ctx context.Context, program string, args ...string) ([]byte, error) {
-					return exec.CommandContext(ctx, program, args...).CombinedOutput()
-				}}
-			lacking := boot.AwaitStorage(cmd.Context(), guests)
+			lacking := boot.AwaitStorage(cmd.Context(), *guests)
 			if len(lacking) == 0 {
 				return nil
 			}
@@ -44,4 +34,38 @@ func (c *cli) awaitStorageCommand() *cobra.Command {
 			return power.NoteStayedOff(power.StayedOffFile, lacking)
 		},
 	}
+}
+
+// awaitArmingCommand is what trinas-ha-armed.service runs.
+func (c *cli) awaitArmingCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "await-ha-armed",
+		Short:  "Wait until HA is armed again after trinas shutdown",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			boot, guests, err := c.readBoot(c.haHost(configForUnit()).Dir)
+			if guests != nil {
+				boot.AwaitArming(cmd.Context(), *guests)
+			}
+			return err
+		},
+	}
+}
+
+// readBoot returns no guests without Proxmox.
+func (c *cli) readBoot(dir pve.Dir) (power.Boot, *power.BootGuests, error) {
+	if !dir.Present() {
+		return power.Boot{}, nil, nil
+	}
+	cfg := configForUnit()
+	fstab, _ := os.ReadFile("/etc/fstab") // a missing file mounts nothing
+	guests, err := power.ReadBootGuests(dir, ha.LocalNode(dir, cfg.Node.Name), string(fstab))
+	if err != nil {
+		return power.Boot{}, nil, fmt.Errorf("guests do not wait for their volumes or for HA: %w; see systemctl status pve-cluster", err)
+	}
+	return power.Boot{Agent: c.client(), Limit: time.Duration(cfg.Node.StartupWait), Say: c.tellConsole, HA: c.haHost(cfg).StillDisarmed,
+		Run: func(ctx context.Context, program string, args ...string) ([]byte, error) {
+			return exec.CommandContext(ctx, program, args...).CombinedOutput()
+		}}, &guests, nil
 }

@@ -65,7 +65,8 @@ func (b Boot) startEarly(ctx context.Context, unit guestsUnit, guests BootGuests
 // transient, so that it follows the same units, including the admin's own, and so that no upgrade restarts it.
 func earlyUnit(after []string, ids string) []string {
 	const pvesh = "/usr/bin/pvesh --nooutput create /nodes/localhost/"
-	after = slices.DeleteFunc(slices.Clone(after), func(u string) bool { return u == "trinas-startup.service" || u == "pve-ha-lrm.service" })
+	waiting := []string{"trinas-startup.service", "trinas-ha-armed.service", "pve-ha-lrm.service"}
+	after = slices.DeleteFunc(slices.Clone(after), func(u string) bool { return slices.Contains(waiting, u) })
 	args := []string{"--no-block", "--unit=trinas-early-guests.service", "--description=Guests that need no volume of trinas"}
 	for _, property := range []string{
 		"After=dbus.service " + strings.Join(after, " "),

@@ -30,7 +30,7 @@ type Boot struct {
 	Run func(ctx context.Context, program string, args ...string) ([]byte, error)
 }
 
-// AwaitStorage waits until HA is armed, and this node serves the volumes of the guests. If it has to wait, the guests that need no volume
+// AwaitStorage waits until this node serves the volumes of the guests. If it has to wait, the guests that need no volume
 // start meanwhile. It returns the guests that still lack a volume at the limit, or when ctx ends. After the boot, it
 // does nothing.
 func (b Boot) AwaitStorage(ctx context.Context, guests BootGuests) (lacking []Guest) {
@@ -43,7 +43,6 @@ func (b Boot) AwaitStorage(ctx context.Context, guests BootGuests) (lacking []Gu
 		startEarly()
 		b.Say(line + "; to end the wait, run systemctl stop trinas-startup")
 	}
-	b.awaitArming(ctx, guests, waiting)
 	await(ctx, b.Limit, "before guests start", waiting, func(ctx context.Context) (reasons []string) {
 		st, err := b.Agent.Status(ctx)
 		byVolume := map[string]string{}

@@ -216,8 +216,9 @@ func TestAwaitArming(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			b := Boot{HA: func() (bool, bool) { return time.Since(began) < c.armed, time.Since(began) >= c.quorum }}
-			if b.awaitArming(t.Context(), bootGuestsOf(t, c.resources, onVolume), func(string) {}); time.Since(began) != c.want {
+			b := Boot{HA: func() (bool, bool) { return time.Since(began) < c.armed, time.Since(began) >= c.quorum },
+				Say: func(string) {}, Run: func(context.Context, string, ...string) ([]byte, error) { return []byte("ActiveState=inactive"), nil }}
+			if b.AwaitArming(t.Context(), bootGuestsOf(t, c.resources, onVolume)); time.Since(began) != c.want {
 				t.Errorf("%+v: it has waited for %s", c, time.Since(began))
 			}
 		})

@@ -248,6 +248,22 @@ func (r *wrongBlockRun) rebuildOne() {
 	time.Sleep(5 * time.Second)
 	r.rebuild(r.rebuiltNode, true)
 	r.wait("the rebuild", func() bool { return !r.rebuilding(r.rebuiltNode) })
+	if r.dataNodes == 3 {
+		r.readWithoutRightCopy()
+	}
+}
+
+// readWithoutRightCopy has the rebuilt node try a repair while it reaches only the wrong replica.
+func (r *wrongBlockRun) readWithoutRightCopy() {
+	right := slices.DeleteFunc(nodesUpTo(r.dataNodes), func(id uint64) bool { return id == r.wrongNode || id == r.rebuiltNode })[0]
+	r.settle()
+	r.Net.Isolate(right)
+	defer r.Net.Rejoin(right)
+	time.Sleep(15 * time.Second)
+	r.Transfer(r.vol, r.rebuiltNode)
+	if res, _ := r.Do(r.rebuiltNode, r.vol, readOp(r.file, mib, blockBytes), 20*time.Second); bytes.Equal(res.Data, r.badBytes) {
+		r.t.Errorf("node %d has repaired its block from the wrong replica", r.rebuiltNode)
+	}
 }
 
 func (r *wrongBlockRun) movePool() {

@@ -143,8 +143,8 @@ func TestPackage_Purge(t *testing.T) {
 	if out := purge(); out != "" {
 		t.Errorf("says %q", out)
 	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
-		t.Errorf("left: %v, %v", left, err)
+	if left, err := os.ReadDir(dir); !os.IsNotExist(err) {
+		t.Errorf("the directory is left, with %v: %v", left, err)
 	}
 }
 

@@ -2,6 +2,7 @@ package prepare
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,6 +92,11 @@ func (s *survey) checkUnsigned(ctx context.Context, d *device) error {
 func (s *survey) refuseContainer(ctx context.Context, d *device) error {
 	r := refuse("it contains %s", d.Children[0].Path)
 	if erase := s.eraseAdvice(d); erase != "" {
+		for _, part := range d.tree() {
+			if found, err := s.signatures(ctx, part.Path); err != nil || slices.ContainsFunc(found, signature.isOurs) {
+				return cmp.Or(err, error(&refusal{cause: part.Path + " has a file system of trinas", next: resumeAdvice}))
+			}
+		}
 		r.next, r.offerBytes = erase, d.Bytes
 		return r
 	}

@@ -165,6 +165,22 @@ func TestCheckFstab(t *testing.T) {
 	}
 }
 
+// Goal: the advice for a disk with partitions is to erase it, unless one of them may hold a node.
+func TestPlan_UsedDisk(t *testing.T) {
+	h := newLoopHost(t)
+	h.shell("addpart $DISK 1 2048 65536")
+	defer h.shell("delpart $DISK 1")
+	if _, err := os.Stat(h.request.Source + "p1"); err != nil {
+		need.Unavailable(t, "no device for a partition: %v", err)
+	}
+	for label, want := range map[string]string{"old": "erase it with wipefs --all", "trinas": "trinas node resume"} {
+		h.shell("mkfs.ext4 -qF -L " + label + " ${DISK}p1")
+		if _, err := h.Plan(t.Context(), h.request); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("with the label %s: %v", label, err)
+		}
+	}
+}
+
 // Goal: no mount hides files, not even those that appear after the plan.
 func TestPlan_NeverHidesFiles(t *testing.T) {
 	h := newLoopHost(t)

@@ -29,7 +29,7 @@ func TestPurge(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
-		if left, err = os.ReadDir(dir); err != nil {
+		if left, err = os.ReadDir(dir); err != nil && !os.IsNotExist(err) { // an empty one is removed
 			t.Fatal(err)
 		}
 		return left, string(out)

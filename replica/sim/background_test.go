@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"trinas/replica"
+	"trinas/replica/internal/diskhealth"
 	"trinas/replica/volume"
 	"trinas/test/need"
 )
@@ -77,6 +79,19 @@ func (r *hardDiskRun) settle() {
 	time.Sleep(65 * time.Second)
 	for _, d := range r.disks {
 		d.begin()
+	}
+}
+
+// skipProbes lets the pools' health probes take no time. They delay about two of a busy guest's hundred reads, so
+// its p99 would depend on how those happen to meet a probe.
+func (r *hardDiskRun) skipProbes() {
+	for i, d := range r.disks {
+		r.mountedAt(uint64(i+1), "hdd").OnOp(func(op, name string, off, n int64) error {
+			if path.Base(name) == diskhealth.ProbeFile {
+				return nil
+			}
+			return d.hook(op, name, off, n)
+		})
 	}
 }
 
@@ -158,6 +173,7 @@ func TestHardware_VerifyIdle(t *testing.T) {
 // Goal: guests hardly feel a verification, and their large writes still reach the disk only once.
 func TestHardware_VerifyBesideGuests(t *testing.T) {
 	onHardDisks(t, func(t *testing.T, r *hardDiskRun) {
+		r.skipProbes()
 		r.fill(r.image, r.mib)
 		offset := func(random *rand.Rand) uint64 { return random.Uint64N(r.mib*mib/blockBytes) * blockBytes }
 		read := func(random *rand.Rand) volume.Op { return readOp(r.image, offset(random), blockBytes) }

@@ -59,6 +59,10 @@ func TestSlowPool_Saturated(t *testing.T) {
 	// A checkpoint begins at half the limit, and the log grows by up to 11 MiB until the slowest disk has finished it.
 	// Without checkpoints, it would exceed the limit by far.
 	const logBytes, length, slowest = 24 * mib, 20 * time.Second, 120
+	// During a checkpoint's sync, writes are admitted at half the slowest disk's speed, whose estimate may be an eighth
+	// too low. A write waits for one pass through that queue. At the handover, the queued ones line up again.
+	const depth = 64
+	const onePass = depth * 2 * time.Second / slowest * 9 / 8
 	withPools(t, 1, 3, func(t *testing.T, c *poolCase) {
 		neighbor := c.create(c.fast, "neighbor")
 		alone := c.randomWrites(c.fast, neighbor, 1, 200, 0, length)
@@ -71,7 +75,7 @@ func TestSlowPool_Saturated(t *testing.T) {
 
 		var slow, beside []time.Duration
 		var guests sync.WaitGroup
-		guests.Go(func() { slow = c.randomWrites(c.bulk, c.image, 64, 8000, 0, length) })
+		guests.Go(func() { slow = c.randomWrites(c.bulk, c.image, depth, 8000, 0, length) })
 		guests.Go(func() { beside = c.randomWrites(c.fast, neighbor, 1, 20_000, 10*time.Millisecond, length) })
 		var mostLog uint64
 		var mostBacklog time.Duration
@@ -94,9 +98,9 @@ func TestSlowPool_Saturated(t *testing.T) {
 		}
 		guests.Wait()
 		perSecond, longest := len(slow)/int(length/time.Second), slow[len(slow)-1]
-		t.Logf("%d writes a second, median %v, longest %v; backlog up to %v; log up to %d MiB; the neighbor's p99 is %v, and %v alone",
-			perSecond, slow[len(slow)/2], longest, mostBacklog, mostLog/mib, p99(beside), p99(alone))
-		if perSecond < slowest*3/4 || perSecond > slowest*5/4 || longest > 2*time.Second {
+		t.Logf("%d writes a second, median %v, longest %v, and %v but for %d; backlog up to %v; log up to %d MiB; the neighbor's p99 is %v, and %v alone",
+			perSecond, slow[len(slow)/2], longest, slow[len(slow)-1-depth], depth, mostBacklog, mostLog/mib, p99(beside), p99(alone))
+		if perSecond < slowest*3/4 || perSecond > slowest*5/4 || slow[len(slow)-1-depth] > onePass || longest > 2*onePass {
 			t.Error("the slow pool's guest is not paced smoothly at the slowest disk's speed")
 		}
 		if mostBacklog > 4*time.Second || mostLog > logBytes {

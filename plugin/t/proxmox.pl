@@ -74,11 +74,15 @@ my %steps = (
     deactivate => \&deactivate, # the end of a backup, a container's stop
     start => sub { my ($vmid, @disks) = @_; activate(@disks); launch($vmid, @disks) },
     stop => sub { my ($vmid, @named) = @_; quit($vmid); deactivate(@named) }, # all that its configuration names
-    status => sub { # one round of pvestatd
+    status => sub { # rounds of pvestatd, which waits only 80 ms for the agent, and keeps its last answer
+        my ($rounds) = @_;
         local $0 = 'pvestatd';
         local @Trinas::TestPVE::MOUNTS = (["127.0.0.1:/$ENV{VOLUME}", $scfg->{path}, 'nfs']);
-        $CLASS->activate_storage('vms', $scfg, {});
-        print join(' ', $CLASS->status('vms', $scfg, {})), "\n";
+        for (1 .. $rounds) {
+            $CLASS->activate_storage('vms', $scfg, {});
+            print join(' ', $CLASS->status('vms', $scfg, {})), "\n";
+            sleep 1;
+        }
     },
     'start-tpm' => \&start_tpm,
     'stop-tpm' => sub { my ($vmid, $disk) = @_; quit("$vmid.swtpm"); deactivate($disk) },

@@ -197,7 +197,7 @@ waits() {
 
 # pvestatd's calls return, and a VM still gets the error that pauses it.
 host_works() {
-    says ' 1$' pve status
+    eventually says ' 1$' pve status 5
     says . timeout -s KILL 10 stat -f "$(container_root)/"
     says . timeout -s KILL 10 stat $image
     says loop timeout -s KILL 10 losetup --associated $image

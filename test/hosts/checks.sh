@@ -141,9 +141,13 @@ write_again() {
 }
 
 # has_settings: trinas check finds nothing about the file systems, their mounts and their datasets.
+check_accepts_storage() {
+    { trinas check --json || true; } | jq -r '.checks[] | select(.level != "ok") | "\(.check): \(.text)"' >/tmp/out &&
+        refuses '^$' grep -E '^(zfs|file ?system|unit|data|memory):|NFS server|discard|reserved|dataset' /tmp/out
+}
+
 has_settings() {
-    { trinas check --json || true; } | jq -r '.checks[] | select(.level != "ok") | "\(.check): \(.text)"' | tee /tmp/out
-    refuses '^$' grep -E '^(zfs|file ?system|unit|data|memory):|NFS server|discard|reserved|dataset' /tmp/out
+    eventually check_accepts_storage # on a busy machine, zfs may exceed a check's 4 s
     kernel_has 0 "$([ "$HOSTNAME" = n3 ] && echo 60 || echo 1)"
     case $HOSTNAME in
     n1) says '^Reserved block count: +0$' dumpe2fs -h /dev/vda ;;

@@ -26,7 +26,8 @@ const (
 //
 // Method: on three or five nodes, or two and a witness, a workload writes sectors and MiB, discards, resizes, snapshots, rolls back, clones, deletes
 // and restores from the trash
-// (mixedwork_test.go), and primaries merge behind it. Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
+// (mixedwork_test.go), other operations and faults race its copies (mixedcopy_test.go), and primaries merge behind it.
+// Meanwhile nodes lose power, run out of space or quota, need resyncs, apply slowly, get their links late, hand over and
 // are recovered by force (mixedfaults_test.go), their files are damaged (mixeddamage_test.go), and their disks die
 // or stall, and are taken back (mixeddiskless_test.go). In some runs the volume is in a named pool or moves between pools (mixedpools_test.go), and those fail
 // (mixedpoolfaults_test.go) or change their disks (mixedpooldir_test.go).
@@ -100,6 +101,8 @@ type mixed struct {
 	hadBadSectors atomic.Bool // a passing fault has made sectors unreadable
 	wasShort      atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
 	faultsDone    atomic.Bool
+	copyIsDue     atomic.Bool // a fault waits for a racingCopy
+	racingCopies  atomic.Int64
 	mustServe     atomic.Bool                // no present fault is a reason to give up a replica
 	dying         [maxMixedNodes]atomic.Bool // by node: its disks have crashed, and what is left of its run has yet to end
 

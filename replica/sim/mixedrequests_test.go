@@ -88,8 +88,11 @@ func (m *mixed) calls(file string) []namedCall {
 // try repeats an operation until it is answered, which has it take effect once. False: the workload
 // has ended. Beside lasting faults it sends the operation once and waits, as a guest does: a timeout
 // would break a deadlock up.
-func (w *workload) try(op volume.Op) (volume.Result, bool) {
-	if op.Kind.Mutates() {
+func (w *workload) try(op volume.Op) (volume.Result, bool) { return w.tryThrough(w.home, op) }
+
+// tryThrough is try through one node, or through all in turn if that is 0.
+func (w *workload) tryThrough(only uint64, op volume.Op) (volume.Result, bool) {
+	if op.Kind.Mutates() && op.ID == (volume.RequestID{}) {
 		op.ID = volume.RequestID{Client: 1, XID: w.xid.Add(1)}
 	}
 	wait := 5 * time.Second
@@ -97,7 +100,7 @@ func (w *workload) try(op volume.Op) (volume.Result, bool) {
 		wait = progressLimit
 	}
 	for began, turn := time.Now(), op.ID.XID; w.ctx.Err() == nil && !w.t.Failed(); turn++ {
-		node, res := w.home, volume.Result{}
+		node, res := only, volume.Result{}
 		if node == 0 && turn == op.ID.XID {
 			node = w.firstTry
 		}
@@ -108,7 +111,7 @@ func (w *workload) try(op volume.Op) (volume.Result, bool) {
 			return n.Do(ctx, w.vol, new(op), &res)
 		})
 		switch {
-		case err == nil && res.Err == volume.OK:
+		case err == nil && (res.Err == volume.OK || res.Err == volume.EFENCED && w.mayBeFenced):
 			return res, true
 		case err == nil && res.Err == volume.ENOSPC && w.guests.wasFull.Load() && time.Since(began) < 5*time.Minute:
 		case err == nil && res.Err == volume.EIO && w.touchesLoss(op):

@@ -83,6 +83,8 @@ const (
 	referenceRepeated       situation = "an entry was sent whole after its reference"
 	commonMoment            situation = "separate entries took snapshots of one moment beside dependent writes"
 	syncShared              situation = "the runs of a copy shared a sync"
+	copyFenced              situation = "a fence refused writes of a copy"
+	copyInterrupted         situation = "a fault hit a copy"
 )
 
 func situations() []situation {
@@ -95,7 +97,7 @@ func situations() []situation {
 		poolMoved, poolMovedBesideDamage, poolMoveFailed, mergeDuringMove, moveInterrupted, switchInterrupted, startWithoutPool, poolWasReset,
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
 		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated, writeRelayed,
-		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired, recordPrefetched, syncShared,
+		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired, recordPrefetched, syncShared, copyFenced, copyInterrupted,
 	}
 }
 

@@ -38,6 +38,8 @@ type workload struct {
 
 	cloneDir  volume.Attr // the root, or images if the volume has a trash
 	mayBeGone bool        // the operation in flight is on a snapshot that may have given way
+
+	mayBeFenced bool // the writes in flight race a start of their image on another node
 }
 
 type modelSnapshot struct {
@@ -62,8 +64,8 @@ func (w *workload) operations() []action {
 	return []action{
 		{"small-writes", 12, w.smallWrites}, {"large-write", 3, w.largeWrite}, {"deep-writes", 2, w.deepWrites},
 		{"unaligned-writes", 2, w.unalignedWrites}, {"writes-everywhere", 3, w.writesEverywhere}, {"fill-port", 3, w.fillPort},
-		{"copy-image", 4, w.copyImage}, {"scattered-copy", 2, w.scatteredCopy}, {"discard", 2, w.discard}, {"reuse", 2, w.reuse},
-		{"resize", 1, w.resize}, {"read", 3, w.readSome},
+		{"copy-image", 4, w.copyImage}, {"scattered-copy", 2, w.scatteredCopy}, {"racing-copy", 4, w.racingCopy},
+		{"discard", 2, w.discard}, {"reuse", 2, w.reuse}, {"resize", 1, w.resize}, {"read", 3, w.readSome},
 		{"snapshot", snapshot, w.snapshot}, {"delete-snapshot", deleteSnapshot, w.deleteSnapshot},
 		{"rollback", 2, w.rollback}, {"copy-changes", 3, w.copyChanges}, {"snapshot-across", 2, w.snapshotAcross},
 		{"clone", clone, w.cloneSome}, {"remove-clone", removeClone, w.removeClone},
@@ -86,6 +88,9 @@ func (w *workload) run() {
 		if mergeIsDue {
 			mergeIsDue = false
 			return "merge-behind-move", 0
+		}
+		if w.copyIsDue.Swap(false) {
+			return "racing-copy", 0
 		}
 		return byWeight(rng, w.operations()), upTo(rng, 200*time.Millisecond)
 	})
@@ -302,52 +307,6 @@ func (w *workload) reuse() {
 	w.write(path, off, w.data(n))
 	w.change(path, im.written(off, make([]byte, n)), volume.Op{Kind: volume.Deallocate, Offset: uint64(off), Count: uint32(n)})
 	w.write(path, off, w.data(n))
-}
-
-// copyImage writes an image from its start, as a restore does, with some runs of zeros in its second half.
-func (w *workload) copyImage() {
-	path, _ := w.someImage()
-	w.copyTo(path)
-}
-
-func (w *workload) copyTo(path string) {
-	im := w.model.images()[path]
-	all := w.data(w.step.number("mib", 4, mixedImageBytes/mib) * mib)
-	var ops []volume.Op
-	for off := 0; off < len(all); off += mib {
-		op := volume.Op{Kind: volume.Write, Offset: uint64(off), Data: all[off : off+mib]}
-		if off >= 4*mib {
-			switch pick(w.step, "from-4-mib", "data", "data", "data", "data", "zeros", "discard") {
-			case "zeros":
-				clear(op.Data)
-			case "discard":
-				clear(op.Data)
-				op = volume.Op{Kind: volume.Deallocate, Offset: op.Offset, Count: mib}
-			}
-		}
-		ops = append(ops, op)
-	}
-	w.change(path, im.written(0, all), ops...)
-}
-
-// scatteredCopy fills a new top layer out of order and at depth, between small writes. Its writes share their syncs
-// on the nodes with a slow flush.
-func (w *workload) scatteredCopy() {
-	const piece = mib/4 + blockBytes
-	path, im := w.someImage()
-	if len(w.snaps) >= maxMixedSnaps {
-		w.deleteSnapshot()
-	}
-	w.snapshotOf(path)
-	all := w.data(mib + (mixedImageBytes-mib)/piece*piece)
-	part := func(off, n int) volume.Op {
-		return volume.Op{Kind: volume.Write, Offset: uint64(off), Data: all[off:][:n]}
-	}
-	var ops []volume.Op
-	for _, i := range w.step.random("order").Perm((len(all) - mib) / piece) {
-		ops = append(ops, part(mib+i*piece, blockBytes), part(mib+i*piece+blockBytes, mib/4))
-	}
-	w.changeAtDepth(8, 0, path, im.written(0, all), slices.Insert(ops, len(ops)/2, part(0, mib)))
 }
 
 func (w *workload) setSize(path string, size int) {

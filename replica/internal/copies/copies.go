@@ -42,6 +42,7 @@ type Store struct {
 type kept struct {
 	entry  []byte
 	expiry *time.Timer // nil until Expire
+	lent   bool        // others read entry, so it must not change
 }
 
 // NewStore returns a store that holds up to limitBytes.
@@ -81,14 +82,15 @@ func (s *Store) Expire(t Token) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if k, known := s.copies[t]; known && k.expiry == nil {
-		s.copies[t] = kept{k.entry, time.AfterFunc(KeepTime, func() { s.Drop(t) })}
+		k.expiry = time.AfterFunc(KeepTime, func() { s.Drop(t) })
+		s.copies[t] = k
 	}
 }
 
 // Drop removes a copy, if it is still there.
 func (s *Store) Drop(t Token) { s.take(t) }
 
-func (s *Store) take(t Token) []byte {
+func (s *Store) take(t Token) kept {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.copies[t]
@@ -97,7 +99,7 @@ func (s *Store) take(t Token) []byte {
 	}
 	delete(s.copies, t)
 	s.bytes -= len(k.entry)
-	return k.entry
+	return k
 }
 
 // Reference encodes a reference to the copy t of an entry, which has at least 16 bytes. The checksum
@@ -111,16 +113,34 @@ func Reference(t Token, entry []byte) []byte {
 	return append(b, entry[:stampBytes]...)
 }
 
+// Lend returns the entries that some concatenated references will probably resolve to, and keeps their copies. It leaves
+// out those that it does not have. The entries never change.
+func (s *Store) Lend(references []byte) (entries [][]byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for ; len(references) >= referenceBytes; references = references[referenceBytes:] {
+		t := Token(references)
+		if k, known := s.copies[t]; known && !k.lent {
+			copy(k.entry, references[TokenBytes+4:referenceBytes])
+			k.lent = true
+			s.copies[t], entries = k, append(entries, k.entry)
+		}
+	}
+	return entries
+}
+
 // Resolve removes the copy that a reference names, and returns the primary's entry. It returns nil if
 // there is no such copy, or if that differs.
 func (s *Store) Resolve(reference []byte) []byte {
 	if len(reference) != referenceBytes {
 		return nil
 	}
-	entry := s.take(Token(reference))
-	copy(entry, reference[TokenBytes+4:])
-	if crc32.Checksum(entry, castagnoli) != binary.LittleEndian.Uint32(reference[TokenBytes:]) {
+	k := s.take(Token(reference))
+	if !k.lent {
+		copy(k.entry, reference[TokenBytes+4:])
+	}
+	if crc32.Checksum(k.entry, castagnoli) != binary.LittleEndian.Uint32(reference[TokenBytes:]) {
 		return nil
 	}
-	return entry
+	return k.entry
 }

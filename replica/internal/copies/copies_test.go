@@ -2,6 +2,7 @@ package copies
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,4 +47,24 @@ func TestStore_Bounds(t *testing.T) {
 			t.Error("only the first copy must have expired")
 		}
 	})
+}
+
+// Goal: a lent entry has the primary's start, is the one that its reference resolves to, and never changes.
+func TestStore_Lend(t *testing.T) {
+	s := NewStore(1000)
+	a, b, missing := s.NewToken(), s.NewToken(), s.NewToken()
+	s.Keep(a, entry(1))
+	s.Keep(b, entry(1))
+	stamped, restamped := entry(1), entry(1)
+	stamped[8], restamped[8] = 9, 10
+	lent := s.Lend(slices.Concat(Reference(a, stamped), Reference(missing, stamped), Reference(b, stamped), []byte{1}))
+	if len(lent) != 2 || len(s.Lend(Reference(a, restamped))) > 0 {
+		t.Fatalf("%d entries are lent, or one twice", len(lent))
+	}
+	if !bytes.Equal(s.Resolve(Reference(a, stamped)), stamped) || s.Resolve(Reference(b, restamped)) != nil {
+		t.Error("a reference resolves to another entry than was lent")
+	}
+	if !bytes.Equal(lent[0], stamped) || !bytes.Equal(lent[1], stamped) {
+		t.Errorf("lent: %v", lent)
+	}
 }

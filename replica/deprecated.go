@@ -40,3 +40,6 @@ func (n *Node) KnowDisks(ctx context.Context, id volume.ID) error { return n.Req
 func (n *Node) MakeFolders(ctx context.Context, volumeName string, paths []string) error {
 	return n.MakeDirectories(ctx, volumeName, paths)
 }
+
+// Deprecated: Use ShouldSplit, which also considers the write.
+func (n *Node) WantsSplitWrites(vol volume.ID) bool { return n.HasSmallWrites(vol) }

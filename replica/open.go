@@ -92,7 +92,7 @@ func openNode(opt Options, diskless *disklessState, offline bool) (*Node, error)
 		volumeSpace:  knownSpace{by: map[volume.ID]volume.Space{}},
 		speed:        slowlog.Detector{Every: opt.Heartbeat},
 		changes:      group.NewChanges(opt.Clock()),
-		copies:       copies.NewStore(int(opt.inFlightBytes())),
+		copies:       copies.NewStore(2 * int(opt.inFlightBytes())),
 	}
 	n.env = env.New(env.Env{Self: id.Node, Name: id.Name, ClusterName: id.ClusterName, Witness: id.Witness, Diskless: diskless != nil,
 		Log: n.log, Clock: opt.Clock, WallClock: opt.WallClock})

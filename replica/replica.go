@@ -111,7 +111,8 @@ type Options struct {
 	// are written to disk twice. So do the merges of this node's volumes, on all their replicas.
 	LogAll bool
 	// UnderWayBytes limits each group's proposals in flight, from acceptance until apply. Up to
-	// half as much is sent ahead to one replica. It also limits the node's copies of forwarded writes. The default is 32 MiB.
+	// half as much is sent ahead to one replica. The node's copies of forwarded and pushed writes may take twice as much.
+	// The default is 32 MiB.
 	UnderWayBytes int64
 	// ReceivedBytes limits the entries from other nodes that wait for this node's log. The default
 	// is 32 MiB.

@@ -124,11 +124,12 @@ func (n *Node) HasSmallWrites(vol volume.ID) bool {
 	return g == nil || g.HasSmallWrites()
 }
 
-// WantsSplitWrites reports whether a gateway should split a volume's large writes, so that small ones wait less.
+// ShouldSplit reports whether a gateway should split a large write of this node, so that small ones wait less.
 // A node without a replica cannot know, and assumes so.
-func (n *Node) WantsSplitWrites(vol volume.ID) bool {
+func (n *Node) ShouldSplit(vol volume.ID, op volume.Op) bool {
 	g := n.replicas.Get(uint64(vol))
-	return g == nil || g.WantsSplitWrites()
+	op.Node = uint16(n.id)
+	return g == nil || g.ShouldSplit(&op)
 }
 
 // target is the destination of an operation.

@@ -81,7 +81,7 @@ func (d *disk) Read(ctx context.Context, offset int64, p []byte) error {
 // Write writes the file. It returns once a majority has synced it, whatever the client asks for.
 func (d *disk) Write(ctx context.Context, offset int64, p, buffer []byte, _ nbd.Flags) (err error) {
 	began := time.Now()
-	if d.splits(offset, len(p)) {
+	if d.splits(offset, p) {
 		err = d.writeInPieces(ctx, offset, p)
 	} else {
 		err = d.write(ctx, offset, p, buffer)

@@ -50,8 +50,9 @@ type Options struct {
 	// Count, when set, is told of each read and write of an image.
 	Count func(vol volume.ID, file volume.FileID, write bool, bytes int, took time.Duration)
 
-	// HasSmallWrites, when set, reports whether a volume gets small writes. Large ones are then split,
-	// so that they delay those less.
+	// ShouldSplit, when set, reports whether a large write is to be split, so that it delays small ones less.
+	ShouldSplit func(vol volume.ID, write volume.Op) bool
+	// HasSmallWrites, when set, is asked in place of a missing ShouldSplit.
 	HasSmallWrites func(vol volume.ID) bool
 
 	// HoldersFile keeps the holders of images across a restart; "": they are forgotten. It belongs on a tmpfs.

@@ -5,17 +5,23 @@ import (
 	"errors"
 
 	replicadisk "trinas/replica/disk"
+	"trinas/replica/volume"
 )
 
 // pieceBytes is the size into which large writes are split while small ones share their volume. A
 // small write waits for the large ones that are in the log before it, so smaller ones delay it less.
-// It is the smallest size that replicas still write only once (volume.Plan).
 const pieceBytes = 256 << 10
 
 // splits reports whether a write is to be done in pieces.
-func (d *disk) splits(offset int64, bytes int) bool {
-	mixed := d.server.opt.HasSmallWrites
-	return bytes >= 2*pieceBytes && offset%replicadisk.BlockBytes == 0 && mixed != nil && mixed(d.vol)
+func (d *disk) splits(offset int64, p []byte) bool {
+	switch opt := &d.server.opt; {
+	case len(p) < 2*pieceBytes || offset%replicadisk.BlockBytes != 0:
+		return false
+	case opt.ShouldSplit != nil:
+		return opt.ShouldSplit(d.vol, volume.Op{Kind: volume.Write, File: d.file, Gen: d.gen, Offset: uint64(offset), Data: p})
+	default:
+		return opt.HasSmallWrites != nil && opt.HasSmallWrites(d.vol)
+	}
 }
 
 // writeInPieces writes both halves of p at once, so that one is sent while the other is synced.

@@ -22,7 +22,10 @@ func openForPieces(t *testing.T, smallWrites bool) (*node, volume.Attr, *disk) {
 	n := &node{shared: newShared(t), number: 1}
 	file := n.image("disk", 1024*kib)
 	n.activate(file)
-	d, _ := connect(t, New(n, Options{HasSmallWrites: func(volume.ID) bool { return smallWrites }})).open(t, "vms/disk")
+	splits := func(_ volume.ID, write volume.Op) bool {
+		return smallWrites && write.File == file.File && len(write.Data) > 0
+	}
+	d, _ := connect(t, New(n, Options{ShouldSplit: splits})).open(t, "vms/disk")
 	return n, file, d
 }
 

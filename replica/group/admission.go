@@ -18,8 +18,6 @@ const (
 	// largeAlone is the number of consecutive large entries, with no small one between them, after
 	// which no guest is assumed to be writing.
 	largeAlone = 64
-	// batchFlushes is the time, in flushes, up to which the batches of a copy may grow beside small writes.
-	batchFlushes = 8
 )
 
 // pendingPunchLimit is how much of an image may wait to be freed by the file system before further
@@ -29,8 +27,8 @@ const pendingPunchLimit = 256 << 20
 
 // admit returns a ticket for a client's operation with an entry of that size. It returns ErrNotSent if
 // ctx or the leadership ends first.
-func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int) (admit.Ticket, error) {
-	r := admit.Request{Image: op.File, Bytes: entryBytes}
+func (g *Group) admit(ctx context.Context, op *volume.Op, entryBytes int, staged bool) (admit.Ticket, error) {
+	r := admit.Request{Image: op.File, Bytes: entryBytes, Staged: staged}
 	switch op.Kind {
 	case volume.Write:
 		r.MergeBytes = int64(len(op.Data)) + blockBytes
@@ -103,10 +101,14 @@ func (g *Group) noteApplied(entryBytes int) {
 // HasSmallWrites reports whether one of the latest entries was small. Followers know that too.
 func (g *Group) HasSmallWrites() bool { return g.largeInARow.Load() < largeAlone }
 
-// WantsSplitWrites reports whether large writes should be split, so that small ones wait less. With a slow flush,
-// a copy stays whole, because only half of its pieces would be in flight to share a sync.
-func (g *Group) WantsSplitWrites() bool {
-	return g.HasSmallWrites() && (g.Volume == nil || !g.Volume.ReceivesCopy())
+// ShouldSplit reports whether a large write should be split, so that small ones wait less. One that can be staged stays
+// whole: it does not delay them, and only half of its pieces would be in flight to share a sync.
+func (g *Group) ShouldSplit(op *volume.Op) bool {
+	if !g.HasSmallWrites() || g.Volume == nil {
+		return false
+	}
+	now, afterFirstWrite := g.canStage(op)
+	return !now && !afterFirstWrite
 }
 
 // largeTarget returns the latency that large operations may have. It allows for that of the disk and
@@ -114,14 +116,10 @@ func (g *Group) WantsSplitWrites() bool {
 func (g *Group) largeTarget() time.Duration {
 	flush := g.wal.FlushTime()
 	if idle := g.proposed.queue.IdleLatency(); idle > 0 && g.HasSmallWrites() {
-		// An indirect write needs up to three syncs. If the log's disk is the limit, its frames may grow until
-		// they spend most of their time on data, and not on the flush.
-		step := max(idle, min(g.wal.LastWrite(), 3*flush))
-		if g.batchesCopy() { // so may the batches of a copy
-			step = max(step, min(time.Duration(g.indirectWrites.took.Load()), batchFlushes*flush))
-		}
-		return mixedTime + 3*step
+		// If the log's disk is the limit, its frames may grow until they spend most of their time on data, and
+		// not on the flush.
+		return mixedTime + 3*max(idle, min(g.wal.LastWrite(), 3*flush))
 	}
-	// These times grow with the batches, which therefore reach their full size.
-	return largeTime + flush + 2*(g.wal.LastWrite()+time.Duration(g.indirectWrites.took.Load()))
+	// A write of the log grows with its frames, which therefore reach their full size.
+	return largeTime + flush + 2*g.wal.LastWrite()
 }

@@ -164,7 +164,7 @@ func (g *Group) ProbeApply(now time.Duration) {
 	g.queue.mu.Lock()
 	turn, busy := g.queue.turns, g.queue.busy
 	g.queue.mu.Unlock()
-	if g.indirectWrites.stuck(now) {
+	if g.storer != nil && g.storer.BusyFor(applyPatience) {
 		g.store.Probe()
 	}
 	p := &g.applyPlace

@@ -20,6 +20,7 @@ import (
 //	copied   | kind 1 | group 8 | token 16 | third 8 | operation ... |  ->  the same
 //	keep     | kind 1 | group 8 | token 16 | operation ... |            ->  empty
 //	relay    | kind 1 | group 8 | token 16 | second 8 | operation ... | ->  empty
+//	stage    | kind 1 | group 8 | reference 36 | ... |                  ->  empty
 //	stay     | kind 1 | group 8 |                   ->  empty
 //	propose  | kind 1 | group 8 | entry ... |       ->  | status 1 | primary 8 | index 8 | errno 2 |
 //	transfer | kind 1 | group 8 | to 8 |            ->  empty
@@ -48,6 +49,7 @@ const (
 	callKeep     = 29
 	callStay     = 30
 	callRelay    = 31
+	callStage    = 33 // 32 is a call to the node
 
 	CallHeadBytes   = 9
 	answerHeadBytes = 9
@@ -74,7 +76,7 @@ var ErrNoGroup = errors.New("the volume has no replica in service here")
 func IsCall(kind byte) bool {
 	switch kind {
 	case callDo, callPropose, callTransfer, callIndex, callTable, callObject, callGrant, callEntries, callBlocks, callChecked,
-		callDoCopied, callKeep, callStay, callRelay:
+		callDoCopied, callKeep, callStay, callRelay, callStage:
 		return true
 	}
 	return false
@@ -109,13 +111,16 @@ func Answer(ctx context.Context, find func(group uint64) *Group, from uint64, re
 	}
 	switch {
 	case req[0] == callDo:
-		return g.answerDo(ctx, body, reply, nil)
+		return g.answerDo(ctx, body, reply, &copiedWrite{})
 	case req[0] == callDoCopied && len(body) >= copiedWriteBytes:
 		return g.answerDo(ctx, body[copiedWriteBytes:], reply, decodeCopiedWrite(from, body))
 	case req[0] == callKeep && len(body) >= copies.TokenBytes:
 		return g.forwarder.answerKeep(copies.Token(body), body[copies.TokenBytes:], reply)
 	case req[0] == callRelay && len(body) >= copiedWriteBytes:
 		return g.answerRelay(ctx, copies.Token(body), word(body[copies.TokenBytes:]), body[copiedWriteBytes:], reply)
+	case req[0] == callStage:
+		g.answerStage(ctx, body)
+		return reply, nil
 	case req[0] == callStay:
 		g.view.Load().chosen.Store(true)
 		return reply, nil
@@ -170,7 +175,7 @@ func appendHead(reply []byte, status byte, primary uint64) []byte {
 	return binary.LittleEndian.AppendUint64(append(reply, status), primary)
 }
 
-// answerDo executes a forwarded operation. copied is nil unless other members have copies of it.
+// answerDo executes a forwarded operation. copied has the copies that the caller has made.
 func (g *Group) answerDo(ctx context.Context, enc, reply []byte, copied *copiedWrite) ([]byte, error) {
 	var op volume.Op
 	if err := op.Decode(enc); err != nil {
@@ -192,7 +197,7 @@ func (g *Group) answerDo(ctx context.Context, enc, reply []byte, copied *copiedW
 		}
 		return appendHead(reply, status, g.Leader()), nil
 	}
-	if copied != nil && copied.referenced {
+	if copied.referenced && copied.origin != 0 {
 		return res.Encode(appendHead(reply, statusReferenced, g.self)), nil
 	}
 	return res.Encode(appendHead(reply, statusDone, g.self)), nil

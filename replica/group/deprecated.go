@@ -110,3 +110,6 @@ func (g *Group) ShortfallBytes() uint64 {
 	}
 	return uint64(max(0, largestWriteBytes+1-g.Headroom().PresentBytes))
 }
+
+// Deprecated: Use ShouldSplit, which also considers the write.
+func (g *Group) WantsSplitWrites() bool { return g.HasSmallWrites() }

@@ -24,7 +24,7 @@ import (
 // Only writes are applied early. An operation that discards data, such as a removal or a
 // truncation, waits for the local log. A node that is alone after a crash (trinas rescue) may then
 // have data that is newer than its table, but it lacks no data. An indirect write also waits,
-// because its data is stored on the way to the local log.
+// because the local log must be able to record that it is committed (Volume.RequiredCommit).
 
 // earlyShare limits how far apply may run ahead of the local log, to Options.UnderWayBytes /
 // earlyShare. Beyond that, writes wait for the log. Otherwise the log's queue would grow without

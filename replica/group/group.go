@@ -29,6 +29,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/group/internal/staging"
 	"trinas/replica/internal/backlog"
 	"trinas/replica/internal/copies"
 	"trinas/replica/internal/diskhealth"
@@ -109,9 +110,12 @@ type Group struct {
 	// batch holds the proposals to be stepped as one message: those of this round, and those that
 	// earlier rounds delayed to form a larger batch.
 	batch          []*proposal
-	singleOpRounds int    // consecutive rounds with at most one operation
-	idle           int    // ticks since the last operation or read
-	readBefore     uint64 // the read count at the last tick
+	moreProposals  bool           // another message of the batch follows at once, so the log and the network can wait
+	noted          []volume.Entry // scratch space of adoptStaged
+	singleOpRounds int            // consecutive rounds with at most one operation
+	idle           int            // ticks since the last operation or read
+	restedAt       time.Duration  // the last tick at which the group was idle
+	readBefore     uint64         // the read count at the last tick
 	// inline is set if this round is one of many consecutive single-operation rounds and its caller
 	// may wait for the disk.
 	inline           bool
@@ -159,20 +163,19 @@ type Group struct {
 	grantedReadLeases grantedReadLeases
 	followerReads     followerReads
 	forwarder         forwarder
-	relayer           relayer
-	readBuffers       sync.Pool // of *[]byte, for queryOwnDisk
+	storer            *staging.Storer // nil unless the group replicates a volume
+	readBuffers       sync.Pool       // of *[]byte, for queryOwnDisk
 
-	view           atomic.Pointer[View]
-	voters         atomic.Pointer[quorum.Voters] // see Voters
-	electionWait   atomic.Pointer[ElectionWait]
-	ticks          atomic.Uint64 // ticks handled; see Steps
-	election       time.Duration // Options.Election
-	proposed       proposals
-	applied        watermark
-	queue          applyQueue
-	applySpeed     backlog.Meter      // each entry counts as a seek
-	indirectWrites indirectWriteQueue // appends that wait for indirect writes
-	space          spaceRules
+	view         atomic.Pointer[View]
+	voters       atomic.Pointer[quorum.Voters] // see Voters
+	electionWait atomic.Pointer[ElectionWait]
+	ticks        atomic.Uint64 // ticks handled; see Steps
+	election     time.Duration // Options.Election
+	proposed     proposals
+	applied      watermark
+	queue        applyQueue
+	applySpeed   backlog.Meter // each entry counts as a seek
+	space        spaceRules
 	// largeInARow counts the large entries that were applied since the last small one.
 	largeInARow    atomic.Int64
 	freeAheadState freeAheadState
@@ -289,7 +292,6 @@ func Open(c Config) (*Group, error) {
 		stateLoss: stateLoss{loss: host.Loss()},
 	}
 	g.store = &storage{Group: log.Group(id), sm: sm, redeem: g.resolveIndirectEntries, isCommitted: g.isCommitted}
-	g.indirectWrites.due = make(chan struct{}, 1)
 	g.unsettled = make(chan struct{}, 1)
 	g.proposed.init(int(opt.inFlightBytes()), g.largeTarget)
 	g.queue.init()
@@ -400,7 +402,7 @@ func Open(c Config) (*Group, error) {
 	if g.Volume != nil {
 		g.settleSoon()
 		g.stopped.Go(g.settleLoop)
-		g.stopped.Go(g.indirectWriteLoop)
+		g.stopped.Go(func() { g.failUnlessPostponed(g.storer.Run(g.ctx)) })
 		g.stopped.Go(func() { g.failUnlessPostponed(g.Volume.RunBackground(g.ctx)) })
 	}
 	g.post(event{call: func() {}}) // replay the entries that are already committed
@@ -420,13 +422,12 @@ func (g *Group) createRules(c Config) {
 	g.entryFilter = entryFilter{space: &g.space, applied: &g.applied, freeAheadSoon: g.freeAheadSoon}
 	g.pacer.queue = g.proposed.queue
 	g.pacer.reset(0, opt)
-	g.relayer.init()
 	g.forwarder = forwarder{group: g.ID, net: g.net, host: g.host, store: opt.Copies, clock: opt.Clock, log: g.Log}
 	g.links = linkWatch{self: g.self, host: g.host, election: opt.Election, voters: g.Voters, reported: map[uint64]reportedCost{}}
 	g.witnessTracker = witnessTracker{self: g.self, election: opt.Election, heartbeat: opt.Heartbeat, host: g.host, net: g.net,
 		members: g.members, links: &g.links}
 	if g.Volume != nil {
-		g.witnessTracker.log = g.Log
+		g.witnessTracker.log, g.storer = g.Log, g.newStorer()
 	}
 	if g.placement.slowness = c.Slowness; c.Slowness == nil {
 		g.placement.slowness = func(uint64) lead.Reason { return 0 }

@@ -76,10 +76,16 @@ func (g *Group) ownBacklog() backlog.Report {
 	return r
 }
 
+// isSilent reports whether a follower has missed silentBeats heartbeats. An idle group sends too few to tell.
+func (g *Group) isSilent(m *member, now time.Duration) bool {
+	limit := silentBeats * g.opt.Heartbeat
+	return !m.heardWithin(limit, now) && now-g.restedAt >= limit
+}
+
 // paceWrites passes the members' latest reports to the pacer. A member that is silent, resyncs
 // or has no vote yet slows nobody down. A witness counts as a fast disk, because it can stand in for a
 // slow one. Raft loop owner of a leader only.
-func (g *Group) paceWrites(now time.Duration) {
+func (g *Group) paceWrites(v *View, now time.Duration) {
 	if g.Volume == nil {
 		return
 	}
@@ -101,7 +107,7 @@ func (g *Group) paceWrites(now time.Duration) {
 		}
 		if !witness {
 			impaired := pr.IsLearner || pr.State == tracker.StateSnapshot || l.resyncing || l.slowLog || l.diskStalled ||
-				isLinkFaulty(g.host, id) || !m.heardWithin(silentBeats*g.opt.Heartbeat, now)
+				isLinkFaulty(g.host, id) || g.isSilent(m, now)
 			followers = append(followers, traffic.Follower{ID: id, Match: pr.Match, Alive: alive, Impaired: impaired,
 				KeepsCopies: l.keepsCopies, PortBytesPerSecond: l.portBytesPerSecond, Relays: l.release == lead.Ranks,
 				Congested: links != nil && links.Congested(id), OnFallback: g.host.OnFallback(id)})
@@ -109,5 +115,5 @@ func (g *Group) paceWrites(now time.Duration) {
 	})
 	g.pacer.paceByDisks(reports, nodes, voters/2+1)
 	g.pacer.paceByLogs(g.earlyApply.committed, followers)
-	g.relayer.tick(g.pacer.Director, followers)
+	v.pipeline.SetRoute(g.pacer.Route(followers, voters))
 }

@@ -31,9 +31,10 @@ type proposal struct {
 	data []byte // the entry; from admission on a copy, which may become part of the log
 	only *View  // the only leadership in which it may be appended; nil: any
 
-	// The holders have a copy of data, and get reference instead (references.go). 0 stands for none.
+	// The holders have a copy of data, and get reference instead (references.go).
 	reference []byte
-	holders   [2]uint64
+	holders   []uint64
+	staged    bool   // they and the leader were asked to store it
 	origin    uint64 // the holder that has forwarded the write, or 0
 
 	// cancelled is closed when the proposer gives up. From then on the entry is no longer appended.

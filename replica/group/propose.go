@@ -7,12 +7,13 @@ import (
 )
 
 // proposeBatch passes the batch to Raft, in as few messages as possible. Each causes one append and
-// one broadcast.
+// one broadcast. The appends of staged writes are short, so they reach the log and the network together.
 func (g *Group) proposeBatch() {
 	g.batch = slices.DeleteFunc(g.batch, g.comesTooLate)
 	if len(g.batch) == 0 || g.Leads() && g.delaysBatch() {
 		return
 	}
+	wakesLog := false
 	for len(g.batch) > 0 {
 		n, bytes := 1, len(g.batch[0].data)
 		for ; n < len(g.batch) && bytes+len(g.batch[n].data) <= maxMsgBytes; n++ {
@@ -25,10 +26,14 @@ func (g *Group) proposeBatch() {
 				p.fail(ErrNotPrimary)
 			}
 		}
-		g.batch = slices.Delete(g.batch, 0, n)
+		g.moreProposals = n < len(g.batch) && g.batch[n-1].staged
+		g.batch, wakesLog = slices.Delete(g.batch, 0, n), wakesLog || g.moreProposals
 		// The accepted entries now have their indexes. Process them before another MsgProp, so that
 		// the last entries of the next Ready are exactly these proposals.
 		g.processReady()
+	}
+	if wakesLog { // the last message may have caused no append
+		g.wal.Wake()
 	}
 }
 

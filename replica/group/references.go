@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"trinas/replica/group/internal/staging"
 	"trinas/replica/internal/copies"
 )
 
@@ -20,11 +21,14 @@ const entryReference raftpb.EntryType = 100
 // referenceTime is how long a reference may wait to be sent. Its copy expires a good while later.
 const referenceTime = copies.KeepTime / 3
 
-// copiedWrite describes the copies of a forwarded or relayed write.
+// copiedWrite describes the copies of a write that is forwarded or large.
 type copiedWrite struct {
-	token   copies.Token
-	holders [2]uint64 // the second has it from the first, or is 0
-	origin  uint64    // the first holder if that has forwarded the write, or 0
+	staging.Copies
+	origin uint64 // the holder that has forwarded the write, or 0
+
+	large *staging.Write // nil unless the pipeline has prepared it
+	view  *View          // of that pipeline
+
 	// referenced is set once the write was proposed with a reference. It belongs to the request's goroutine.
 	referenced bool
 }
@@ -33,15 +37,18 @@ type copiedWrite struct {
 const copiedWriteBytes = copies.TokenBytes + 8
 
 func decodeCopiedWrite(origin uint64, b []byte) *copiedWrite {
-	return &copiedWrite{token: copies.Token(b), origin: origin,
-		holders: [2]uint64{origin, binary.LittleEndian.Uint64(b[copies.TokenBytes:])}}
+	holders := append(make([]uint64, 0, 2), origin)
+	if third := binary.LittleEndian.Uint64(b[copies.TokenBytes:]); third != 0 {
+		holders = append(holders, third)
+	}
+	return &copiedWrite{Copies: staging.Copies{Token: copies.Token(b), Holders: holders}, origin: origin}
 }
 
 // attach gives a proposal its reference, if its entry is still the copied operation enc. A copy serves
 // only one entry. c may be nil.
 func (c *copiedWrite) attach(p *proposal, enc []byte) {
-	if c != nil && !c.referenced && &p.data[0] == &enc[0] {
-		p.reference, p.holders, p.origin, c.referenced = copies.Reference(c.token, p.data), c.holders, c.origin, true
+	if c != nil && len(c.Holders) > 0 && !c.referenced && &p.data[0] == &enc[0] {
+		p.reference, p.holders, p.origin, c.referenced = copies.Reference(c.Token, p.data), c.Holders, c.origin, true
 	}
 }
 
@@ -60,7 +67,7 @@ func (g *Group) noteReferences(entries []*raftpb.Entry) {
 	}
 	for i, e := range entries[len(entries)-len(g.accepted):] {
 		p := g.accepted[i]
-		g.pacer.NoteEntry(e.GetIndex(), len(p.data), p.origin)
+		g.pacer.NoteEntry(e.GetIndex(), len(p.data), p.origin, p.staged && len(p.holders) >= g.pacer.Followers())
 		for _, holder := range p.holders {
 			// Until a member has answered, its appends carry the checksum of the preceding entry, which a miss
 			// would invalidate.

@@ -23,7 +23,7 @@ import (
 // The member first applies its own log. After a restart, it then has to fetch about a tenth as much.
 
 // install queues a snapshot for the applier, behind the entries that were committed before it. It
-// passes through the log queue first, so that no indirect write is still in flight.
+// passes through the log queue first, so that the earlier appends are durable.
 func (g *Group) install(m *raftpb.Message) {
 	g.installing = true
 	g.toLog(wal.Append{Group: g.store.Group, Done: func(error) { g.queue.put(applyJob{msg: m}) }})

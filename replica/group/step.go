@@ -143,11 +143,14 @@ func (g *Group) tick(now time.Duration, beat bool) {
 		} else if g.idle < restAfter || beat {
 			g.raft.Tick() // not via startCampaign, which omits entry data: a leader sends entries
 		}
+		if g.idle >= restAfter {
+			g.restedAt = now
+		}
 	}
 	if leads {
 		g.lease.renew(g.view.Load(), now)
 		g.space.dropSilent(now - g.election)
-		g.paceWrites(now)
+		g.paceWrites(g.view.Load(), now)
 		for _, m := range g.members {
 			m.leadership.references.dropOld(g.ticks.Load(), g.opt.Heartbeat)
 		}
@@ -214,7 +217,7 @@ func (g *Group) processReady() {
 		}
 	}
 	for to, ms := range g.outbox {
-		if len(ms) > 0 {
+		if len(ms) > 0 && !g.moreProposals {
 			if g.net.Send(to, ms) {
 				g.raft.ReportUnreachable(to)
 				g.raft.ReportSnapshot(to, raft.SnapshotFailure)
@@ -268,6 +271,13 @@ func (g *Group) append(m *raftpb.Message) {
 	a.Done = func(err error) { g.answer(answers, prompt, err) }
 	a.Lend = prompt
 	g.toLog(a)
+}
+
+// toLog submits an append to the log. Every append passes through here. Raft loop owner only.
+func (g *Group) toLog(a wal.Append) {
+	g.adoptStaged(&a)
+	g.logWakePending, a.Lend = g.logWakePending || a.Lend, a.Lend || g.moreProposals
+	g.wal.Append(a)
 }
 
 // noteVote records the term and vote that m persists, and reports whether they have changed.
@@ -401,6 +411,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		}
 		if g.Volume != nil {
 			g.Volume.MarkConsistent(v.readyAt) // all entries ever applied on any member precede it
+			v.pipeline = g.newPipeline(v)
 		}
 		g.lease.lead(v, g.raft.Status().Config.Voters)
 		g.senders.lead(g.opt.Clock(), g.operations())
@@ -414,7 +425,7 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.appended.begin(g.logNow(g.opt.Clock()))
 		g.space.lead()
 		g.witnessTracker.findExcluded(g.opt.Clock())
-		g.paceWrites(g.opt.Clock())
+		g.paceWrites(v, g.opt.Clock())
 	}
 	if v.Leader == 0 && old.Leader != 0 {
 		now := g.opt.Clock()
@@ -429,7 +440,6 @@ func (g *Group) noteView(rd *raft.Ready) {
 		g.failAccepted()
 		g.proposed.abandon()
 		g.pacer.reset(g.earlyApply.committed, &g.opt)
-		g.relayer.reset()
 		g.reads.abandon()
 	}
 	old.end()

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/replica/group/internal/staging"
 	"trinas/replica/internal/lead"
 )
 
@@ -19,6 +20,8 @@ type View struct {
 
 	handover lead.Handover // as leader: how it has become that
 	chosen   atomic.Bool   // as leader: an admin has asked for this leadership
+
+	pipeline *staging.Pipeline // as leader of a volume: prepares its large writes
 
 	ctx context.Context // ends with the view, which cancels calls to the leader
 	end context.CancelFunc

@@ -51,7 +51,7 @@ var writePatterns = []writePattern{
 	{"4K-depth-1", 4 << 10, 1, 1, false, 0.9, 0.9},
 	{"4K-depth-16", 4 << 10, 16, 1, false, 0.52, 0.5},
 	{"4K-depth-128", 4 << 10, 128, 1, false, 0.7, 0.5},
-	{"1M-new-depth-1", mib, 1, 1, false, 0.84, 0.84},
+	{"1M-new-depth-1", mib, 1, 1, false, 0.56, 0.66}, // it waits for both secondaries, and then for the log
 	{"1M-new-depth-16", mib, 16, 1, false, 0.9, 0.8},
 	{"1M-new-4-volumes", mib, 4, 4, false, 0.9, 0.8},
 	{"1M-overwrite-depth-1", mib, 1, 1, true, 0.7, 0.7},
@@ -87,7 +87,7 @@ func newModelRun(t *testing.T, h hardware, volumes int) *modelRun {
 	}
 	r.gather() // indirect writes need to know that all nodes support them
 	r.Net.SetDelay(h.linkLatency)
-	r.Net.SetRate(int(h.linkBytesPerSecond))
+	r.Net.setPortSpeed(int(h.linkBytesPerSecond))
 	for _, m := range r.nodes {
 		d := newModelDisk(h.drive)
 		m.disk.OnOp(d.hook)

@@ -67,6 +67,16 @@ func (c *Cluster) figures(node uint64) replica.VolumeStats {
 	return c.Node(node).Stats().Volumes[0]
 }
 
+// onStage calls do once, when a primary next asks a secondary to stage a batch.
+func (c *Cluster) onStage(do func()) {
+	once := sync.OnceFunc(do)
+	c.Net.Listen(listener{call: func(_, _ uint64, request []byte) {
+		if request[0] == callStage {
+			once()
+		}
+	}})
+}
+
 // Goal: large writes into holes leave next to nothing in the log, unless that is turned off, and outlast a loss of power everywhere.
 func TestIndirectWrite_Once(t *testing.T) {
 	t.Parallel()
@@ -88,6 +98,20 @@ func TestIndirectWrite_Once(t *testing.T) {
 			}
 		}, func(o *replica.Options) { o.LogAll = off })
 	}
+}
+
+// Goal: the first large write of an idle volume is indirect, whichever heartbeat it follows.
+func TestIndirectWrite_AfterIdle(t *testing.T) {
+	t.Parallel()
+	withRestored(t, func(t *testing.T, r restored) {
+		for at := 5; at < 13; at++ {
+			time.Sleep(2050 * time.Millisecond)
+			before := r.figures(1).DepositedBytes
+			if r.writes(1, at, at+1, 1); r.figures(1).DepositedBytes == before {
+				t.Errorf("MiB %d has gone through the log", at)
+			}
+		}
+	})
 }
 
 // Goal: a replica that lags gets entries whose bytes are in objects only; and a resync where these have changed, or are more than a log would hold.
@@ -126,9 +150,11 @@ func TestIndirectWrite_Overwritten(t *testing.T) {
 	withRestored(t, func(t *testing.T, r restored) {
 		r.Crash(3)
 		r.slowDisk(2, 20*time.Millisecond)
+		time.Sleep(time.Second) // the primary notices that node 3 is gone
+		before := r.figures(1).DepositedBytes
 		go r.Do(1, r.vol, writeOp(r.f, 5*mib, mibOf(1)), time.Second)
-		time.Sleep(time.Millisecond)
-		r.writes(1, 5, 6, 2)
+		awaitPrecisely(t, func() bool { return r.figures(1).DepositedBytes > before })
+		r.doWithin(time.Second, 1, r.vol, writeOp(r.f, 5*mib, pattern(2)[:blockBytes]))
 		r.Kill(1)
 		r.Crash(2)
 		r.Start(1)
@@ -142,8 +168,8 @@ func TestIndirectWrite_NeverCommitted(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"runs on", "crashes", "needs a resync"} {
 		withRestored(t, func(t *testing.T, r restored) {
-			r.Net.Isolate(1)
-			if _, err := r.Do(1, r.vol, writeOp(r.f, 5*mib, mibOf(1)), 100*time.Millisecond); err == nil || r.stored(1, r.vol, r.f, 5*mib, 1)[0] == 0 {
+			r.onStage(func() { r.Net.Isolate(1) })
+			if _, err := r.Do(1, r.vol, writeOp(r.f, 5*mib, mibOf(1)), 500*time.Millisecond); err == nil || r.stored(1, r.vol, r.f, 5*mib, 1)[0] == 0 {
 				t.Fatalf("no write is indirect, or it is acknowledged: %v", err)
 			}
 			r.writes(2, 6, 12, 1)
@@ -159,6 +185,76 @@ func TestIndirectWrite_NeverCommitted(t *testing.T) {
 			if !bytes.Equal(r.stored(1, r.vol, r.f, 5*mib, mib), make([]byte, mib)) {
 				t.Errorf("%s: bytes are left in the hole", how)
 			}
+		})
+	}
+}
+
+// Goal: data that is staged and never proposed is not read, and its space is freed although the volume stays idle.
+func TestIndirectWrite_NeverProposed(t *testing.T) {
+	t.Parallel()
+	for _, how := range []string{"the client gives up", "the primary crashes"} {
+		withRestored(t, func(t *testing.T, r restored) {
+			r.slowIndirectWrites(1, 200*time.Millisecond)
+			if _, err := r.Do(1, r.vol, writeOp(r.f, 5*mib, mibOf(1)), 100*time.Millisecond); err == nil || r.stored(2, r.vol, r.f, 5*mib, 1)[0] == 0 {
+				t.Fatalf("%s: the write is not staged, or it is acknowledged: %v", how, err)
+			}
+			if how == "the primary crashes" {
+				r.Crash(1)
+				r.Start(1)
+			}
+			if res, err := r.Do(2, r.vol, readOp(r.f, 5*mib, mib), 5*time.Second); err != nil || len(res.Data) > 0 {
+				t.Errorf("%s: a read gives %d bytes: %v", how, len(res.Data), err)
+			}
+			time.Sleep(11 * time.Second)
+			for _, node := range []uint64{2, 3} {
+				if !bytes.Equal(r.stored(node, r.vol, r.f, 5*mib, mib), make([]byte, mib)) {
+					t.Errorf("%s: node %d keeps the bytes", how, node)
+				}
+			}
+			r.whole(2)
+		})
+	}
+}
+
+// Goal: a write that its client has sent again is not undone by the first one, which still waits for its batch.
+func TestIndirectWrite_Order(t *testing.T) {
+	t.Parallel()
+	withRestored(t, func(t *testing.T, r restored) {
+		r.slowIndirectWrites(1, 100*time.Millisecond)
+		r.slowIndirectWrites(2, 200*time.Millisecond)
+		var first sync.WaitGroup
+		first.Go(func() { r.doWithin(time.Second, 1, r.vol, writeOp(r.f, 5*mib, mibOf(1))) })
+		time.Sleep(50 * time.Millisecond)
+		r.doWithin(time.Second, 1, r.vol, writeOp(r.f, 5*mib, mibOf(1)))
+		r.writes(1, 5, 6, 2)
+		first.Wait()
+		r.whole(1)
+	})
+}
+
+// Goal: a secondary that fails during a copy delays it once, and briefly. The others still write once.
+func TestIndirectWrite_SecondaryFails(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(r restored){
+		"dead":      func(r restored) { r.Kill(3) },
+		"frozen":    func(r restored) { r.Net.Hang(3) },
+		"slow disk": func(r restored) { r.slowIndirectWrites(3, 900*time.Millisecond) },
+		"slow port": func(r restored) { r.Net.SetPort(3, Port{BytesPerSecond: mib}) },
+		"older":     func(r restored) { r.Net.lacksCallsOf080.Store(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRestored(t, func(t *testing.T, r restored) {
+				r.writes(1, 5, 10, 1)
+				fail(r)
+				began, before := time.Now(), r.figures(1).DepositedBytes
+				r.writes(1, 10, 18, 1)
+				if took, once := time.Since(began), r.figures(1).DepositedBytes-before; took > 400*time.Millisecond || once != 8*mib {
+					t.Errorf("8 MiB take %s, and %d MiB are written once", took, once/mib)
+				}
+				r.Net.WakeUp(3)
+				r.Net.SetPort(3, Port{})
+				r.whole(2)
+			})
 		})
 	}
 }
@@ -195,11 +291,11 @@ func (c *Cluster) slowIndirectWrites(node uint64, d time.Duration) {
 	c.nodes[node-1].trouble.set(func(t *trouble) { t.indirectWrite = d })
 }
 
-// Goal: a primary's indirect write that comes later than the others' answers does not land on a newer write.
+// Goal: a secondary's staged write that comes later than the others' answers does not land on a newer write.
 func TestIndirectWrite_Late(t *testing.T) {
 	t.Parallel()
 	withRestored(t, func(t *testing.T, r restored) {
-		r.slowIndirectWrites(1, 100*time.Millisecond)
+		r.slowIndirectWrites(3, 800*time.Millisecond)
 		r.writes(1, 5, 6, 1)
 		r.writes(1, 5, 6, 2)
 		time.Sleep(time.Second)

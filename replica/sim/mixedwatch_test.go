@@ -85,6 +85,8 @@ const (
 	syncShared              situation = "the runs of a copy shared a sync"
 	copyFenced              situation = "a fence refused writes of a copy"
 	copyInterrupted         situation = "a fault hit a copy"
+	stagedWithdrawn         situation = "a staged write was withdrawn"
+	stagedOverdue           situation = "a staged write got no entry"
 )
 
 func situations() []situation {
@@ -98,6 +100,7 @@ func situations() []situation {
 		poolReplaced, progressWithoutPool, backToCRC, verifiedWithoutNode, commonMoment,
 		poolImpaired, poolCovered, slowBadSector, diskTakenBack, dataDirCovered, referenceSent, referenceToPushed, referenceRepeated, writeRelayed,
 		poolChangedDisk, diskChangeInterrupted, busyBlockRepaired, recordPrefetched, syncShared, copyFenced, copyInterrupted,
+		stagedWithdrawn, stagedOverdue,
 	}
 }
 
@@ -261,6 +264,11 @@ func (l watchedLog) Handle(_ context.Context, r slog.Record) error {
 		l.watch.logged(l.node, values)
 	} else if values["synced_runs"] != "" {
 		l.watch.reached(syncShared)
+	} else if values["withdrawn"] != "" {
+		l.watch.reached(stagedWithdrawn)
+		if values["reason"] == "no entry" {
+			l.watch.reached(stagedOverdue)
+		}
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"trinas/replica"
+	"trinas/replica/internal/slowlog"
 	"trinas/replica/volume"
 )
 
@@ -31,16 +32,28 @@ func (c *poolCase) moveAlone(pool string) {
 	c.must(err)
 }
 
-// extend writes the n-th MiB behind the image's slots, which is an indirect write.
-func (c *poolCase) extend(n int) {
-	if res, err := c.Do(1, c.bulk, writeOp(c.image, poolImageBytes+uint64(n)*mib, mibOf(n)), time.Minute); err != nil || res.Err != volume.OK {
-		c.t.Errorf("write MiB %d: errno %d, %v", n, res.Err, err)
+// extensionMiB is enough in flight to be staged on a hard disk, except for the write that comes first.
+const extensionMiB = 3
+
+// extend writes the n-th extension behind the image's slots. Its first MiB is an indirect write.
+func (c *poolCase) extend(n int) { c.extendThrough(1, n) }
+
+func (c *poolCase) extendThrough(node uint64, n int) {
+	var writes sync.WaitGroup
+	for at := (n+1)*extensionMiB - 1; at >= n*extensionMiB; at-- {
+		writes.Go(func() {
+			if res, err := c.Do(node, c.bulk, writeOp(c.image, poolImageBytes+uint64(at)*mib, mibOf(at)), time.Minute); err != nil || res.Err != volume.OK {
+				c.t.Errorf("write MiB %d: errno %d, %v", at, res.Err, err)
+			}
+		})
+		time.Sleep(time.Microsecond)
 	}
+	writes.Wait()
 }
 
 func (c *poolCase) readExtension(count int) {
 	c.t.Helper()
-	for n := range count {
+	for n := range count * extensionMiB {
 		if res, err := c.Do(1, c.bulk, readOp(c.image, poolImageBytes+uint64(n)*mib, mib), mostWait); err != nil || !bytes.Equal(res.Data, mibOf(n)) {
 			c.t.Fatalf("MiB %d is not what was written: errno %d, %v", n, res.Err, err)
 		}
@@ -65,17 +78,14 @@ func TestPoolMove_UncommittedWrite(t *testing.T) {
 	t.Parallel()
 	withPools(t, 14, 3, func(t *testing.T, c *poolCase) {
 		c.must(c.Node(2).Transfer(t.Context(), "bulk", "node2"))
+		time.Sleep(time.Second) // until it has heard from its secondaries
 		for id := range uint64(3) {
-			c.slowDisk(id+1, 300*time.Millisecond)
+			c.slowDisk(id+1, slowlog.Threshold*9/10) // a secondary with a slower log would stage nothing
 		}
 		var moving sync.WaitGroup
 		defer moving.Wait()
 		for n := 0; n < 20 && c.has(1, "hdd", c.bulk); n++ {
-			res, err := c.Do(2, c.bulk, writeOp(c.image, poolImageBytes+uint64(n)*mib, mibOf(n)), mostWait)
-			if err != nil || res.Err != volume.OK {
-				t.Fatalf("write MiB %d: errno %d, %v", n, res.Err, err)
-			}
-			if n == 0 {
+			if c.extendThrough(2, n); n == 0 {
 				c.requireIndirectWrites()
 				moving.Go(func() { c.setPool(replica.DefaultPool) })
 			}
@@ -109,7 +119,7 @@ func TestPoolMove_UnderIndirectWrites(t *testing.T) {
 		var count atomic.Int64
 		for range 3 {
 			writers.Go(func() {
-				for ctx.Err() == nil && count.Load() < 30 {
+				for ctx.Err() == nil && count.Load() < 10 {
 					c.extend(int(count.Add(1) - 1))
 				}
 			})

@@ -192,11 +192,12 @@ func TestRecovery_PunchAtEndOfObject(t *testing.T) {
 		r.slowDisk(1, 2*time.Millisecond)
 		r.slowIndirectWrites(1, 50*time.Millisecond)
 		zeroed := make(chan error)
-		go func() {
-			_, err := r.Do(1, r.vol, writeOp(r.f, 5*mib, make([]byte, 64<<10)), time.Minute)
-			zeroed <- err
-		}()
-		time.Sleep(100 * time.Microsecond)
+		r.onStage(func() {
+			go func() {
+				_, err := r.Do(1, r.vol, writeOp(r.f, 5*mib, make([]byte, 64<<10)), time.Minute)
+				zeroed <- err
+			}()
+		})
 		r.writes(1, 6, 7, 3)
 		r.must(<-zeroed)
 		if r.figures(1).DepositedBytes == before {

@@ -282,7 +282,7 @@ func TestSlowDisk_HangsUnderTheRaftLoop(t *testing.T) {
 	t.Parallel()
 	withPools(t, 5, 3, func(t *testing.T, c *poolCase) {
 		c.Net.Isolate(3)
-		for i := range 6 {
+		for i := range 3 {
 			c.extend(i)
 		}
 		c.requireIndirectWrites()

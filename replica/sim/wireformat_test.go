@@ -9,7 +9,7 @@ import (
 // The numbers of replica/group/calls.go and references.go. They are part of the protocol, so they never change.
 const (
 	callDo, callDoCopied, callKeep = 1, 28, 29
-	callRelay                      = 31
+	callRelay, callStage           = 31, 33
 	statusDone, statusReferenced   = 0, 3
 	copiedWriteBytes               = 24
 	entryReference                 = 100

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
 
 	"trinas/replica/volume/internal/object"
@@ -112,7 +113,7 @@ func (v *Volume) expect(index, term uint64) error {
 		return v.fail(fmt.Errorf("entry %d of term %d follows entry %d of term %d: the log has a gap",
 			index, term, v.applied, v.term))
 	}
-	if err := v.withdrawCut(index); err != nil {
+	if err := errors.Join(v.withdrawCut(index), v.withdrawStaged(isAbandoned, "another entry")); err != nil {
 		return v.fail(err)
 	}
 	return nil

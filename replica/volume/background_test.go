@@ -157,7 +157,7 @@ func TestBackground_ColdChecksums(t *testing.T) {
 		partial := on(f, Write).data(9*ExtentBytes+512, []byte("sector"))
 		entry, err := partial.Encode(nil)
 		must(t, err)
-		r.v.Plan([]Entry{{r.index + 1, entry}}, never)
+		r.v.NoteEntries([]Entry{{r.index + 1, entry}})
 		time.Sleep(time.Minute)
 		began := time.Now()
 		if r.must(partial); time.Since(began) > 0 {

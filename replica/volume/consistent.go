@@ -28,7 +28,7 @@ import (
 //	reads of primary and secondaries  wait, or go to the primary (replica/group, tryBeginObjectRead)
 //	verification                      its digest is Unsettled, and is not compared
 //	RepairFrom, Confirm               change nothing
-//	Plan                              nothing is written indirectly
+//	Stage                             nothing is staged
 //	readForPeer, for a resync         answers, and passes on which blocks fail: the target is not
 //	                                  consistent until it has applied all that these objects hold
 //	ReadExtent, for a repair          answers: the bytes count only if they match a digest, or a
@@ -105,8 +105,10 @@ func (v *Volume) beginResync() error {
 	v.consistency.from = unknownIndex
 	v.consistency.resyncing++
 	v.mu.Unlock()
+	// A resync changes objects without entries. Nothing more is staged now, because the replica is not consistent.
+	err := v.withdrawStaged(func(*stagedWrite) bool { return true }, "resync")
 	v.applyMu.Unlock()
-	return v.writeResyncMark()
+	return errors.Join(err, v.writeResyncMark())
 }
 
 func (v *Volume) writeResyncMark() error {

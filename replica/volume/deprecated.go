@@ -105,6 +105,23 @@ func (d *IndirectWrite) Receipt() (data []byte, crc uint32) { return d.IndirectE
 // Deprecated: Use PauseIndirectWrites.
 func (v *Volume) PauseDeposits() (last uint64, resume func()) { return v.PauseIndirectWrites() }
 
+// Deprecated: Use NoteEntries. Only Stage begins an indirect write, so wanted is never called.
+func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectWrite) {
+	return v.NoteEntries(entries)
+}
+
+// Deprecated: The writes that Plan returns are stored already.
+func (v *Volume) Store(all []*IndirectWrite, buf []byte) error { return nil }
+
+// Deprecated: The primary decides which writes are staged, so a volume detects no copies.
+func (v *Volume) DetectCopies(on bool) {}
+
+// Deprecated: It is always false (see DetectCopies).
+func (v *Volume) ReceivesCopy() bool { return false }
+
+// Deprecated: It is always false (see DetectCopies).
+func (v *Volume) BatchesCopy() bool { return false }
+
 // Deprecated: Use ErrNoSpace.
 var ErrNoRoom = ErrNoSpace
 

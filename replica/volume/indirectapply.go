@@ -101,8 +101,6 @@ func (v *Volume) takeIndirectWrite(e Entry, op *Op) (*IndirectWrite, error) {
 		return nil, errors.New("it is a receipt for bytes of which nothing is known")
 	case d == nil:
 		return nil, nil
-	case d.indirectRecord == nil:
-		return nil, v.abortIndirect(d)
 	}
 	in := v.target(op)
 	if in == nil {
@@ -126,7 +124,11 @@ func (v *Volume) adoptIndirectSums(d *IndirectWrite) error {
 func (s *indirectWrites) hide(id ObjectID, p []byte, off uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, d := range slices.Concat(s.waiting, s.cut) {
+	unapplied := slices.Concat(s.waiting, s.cut)
+	for _, w := range s.staged {
+		unapplied = append(unapplied, &w.IndirectWrite)
+	}
+	for _, d := range unapplied {
 		if from, to := max(off, d.off), min(off+uint64(len(p)), d.end); d.object == id && from < to {
 			clear(p[from-off : to-off])
 		}

@@ -23,9 +23,7 @@ type IndirectWrite struct {
 
 	withoutData bool // it is another replica's, and its data has yet to be fetched (ApplyFetched)
 
-	// These belong to Store until the entry is logged.
-	entry          []byte
-	indirectRecord indirectRecord // nil: not all bytes are stored, so the log holds them
+	indirectRecord indirectRecord // nil until all bytes are stored
 	crc            uint32
 }
 
@@ -35,18 +33,16 @@ func (d *IndirectWrite) Index() uint64 { return d.index }
 // Bytes is the length of its write.
 func (d *IndirectWrite) Bytes() uint64 { return d.end - d.off }
 
-// IndirectEntry returns, after Store, the record for the log and the CRC-32C of the original entry. nil means
-// that the log must hold the original entry.
+// IndirectEntry returns the record for the log, and the CRC-32C of the original entry.
 func (d *IndirectWrite) IndirectEntry() (data []byte, crc uint32) { return d.indirectRecord, d.crc }
 
-// Store makes indirect writes durable. It writes adjacent ones of an object together. buf is aligned, and has
-// at least MaxIOBytes. Those that do not fit on the disk get no indirect entry. An error means that this
-// replica is broken.
-func (v *Volume) Store(all []*IndirectWrite, buf []byte) error {
+// store makes staged writes durable. It writes adjacent ones of an object together. Those that do not fit on
+// the disk get no record.
+func (v *Volume) store(all []*stagedWrite, buf []byte) error {
 	if v.Overflow() > 0 {
 		return nil // a pending punch there would erase the indirect write
 	}
-	all = slices.SortedFunc(slices.Values(all), func(a, b *IndirectWrite) int {
+	all = slices.SortedFunc(slices.Values(all), func(a, b *stagedWrite) int {
 		return cmp.Or(cmp.Compare(a.object, b.object), cmp.Compare(a.off, b.off))
 	})
 	for len(all) > 0 {
@@ -70,9 +66,9 @@ var errSharedSync = errors.New("sync failed")
 // storeIn writes through a descriptor of its own. Linux reports a failed write-back to each descriptor, so a
 // sync here hides none from the checkpoint.
 //
-// The writes of a copy share one sync, unless the object has so much dirty data that this could take seconds.
+// With a slow flush the writes share one sync, unless the object has so much dirty data that this could take seconds.
 // Otherwise each run is a synced write, which leaves that data alone.
-func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
+func (v *Volume) storeIn(id ObjectID, all []*stagedWrite, buf []byte) error {
 	file, err := v.fs.Open(object.Path(id), disk.ReadWrite)
 	if err != nil {
 		return err
@@ -81,13 +77,13 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 	if short, err := v.endsTooEarly(id, file, all[len(all)-1].end); err != nil || short {
 		return err // the writes go through the log, and Apply records the loss
 	}
-	w := &runWriter{file: file, buf: buf[:0], sharesSync: v.BatchesCopy() && len(all) > 1 && v.objects.TakeBacklog(id)}
+	w := &runWriter{file: file, buf: buf[:0], sharesSync: v.slowFlush.Load() && len(all) > 1 && v.objects.TakeBacklog(id)}
 	indirectEntries := make([]indirectRecord, len(all))
 	for i, d := range all {
 		// Up to release 0.3.0, a verification gives holes the checksum of zeros, and takes other bytes there for damage.
 		summed, err := v.objects.AnySummed(id, d.off, d.end)
 		if err == nil && !summed {
-			if err = v.claim(d); err == nil {
+			if err = v.claim(&d.IndirectWrite); err == nil {
 				indirectEntries[i], err = d.writeTo(w, v.objects.UsesXXH3())
 			}
 		}
@@ -102,7 +98,7 @@ func (v *Volume) storeIn(id ObjectID, all []*IndirectWrite, buf []byte) error {
 		v.opt.Log.With("volume", v.Info().Name).Debug("runs of a copy share a sync", "object", id, "synced_runs", w.sharedRuns)
 	}
 	for i, d := range all {
-		d.indirectRecord, d.entry = indirectEntries[i], nil
+		d.indirectRecord = indirectEntries[i]
 	}
 	return nil
 }
@@ -118,7 +114,7 @@ func (v *Volume) endsTooEarly(id ObjectID, file disk.File, end uint64) (bool, er
 
 // writeTo makes one pass over the bytes, so that each block's checksum is computed while the block is in the
 // CPU's cache.
-func (d *IndirectWrite) writeTo(w *runWriter, useXXH3 bool) (indirectRecord, error) {
+func (d *stagedWrite) writeTo(w *runWriter, useXXH3 bool) (indirectRecord, error) {
 	at := len(d.entry) - int(d.Bytes())
 	head, data := d.entry[:at], d.entry[at:]
 	r := newIndirectRecord(d.object, head, len(data))

@@ -33,10 +33,11 @@ type indirectRig struct {
 	noise []byte
 	buf   []byte
 
-	whole, logged   [][]byte // by index
-	saved           uint64   // commit index
-	crashed         bool
-	indirectEntries int
+	whole, logged    [][]byte // by index
+	unlogged         [][]byte // entries that were given to Stage, and not to the log
+	saved            uint64   // commit index
+	crashed, staging bool
+	indirectEntries  int
 }
 
 func newIndirectRig(t *testing.T, seed uint64) *indirectRig {
@@ -69,6 +70,7 @@ func (d *indirectRig) start() {
 	if !d.ok(err) {
 		return
 	}
+	v.SetSlowFlush(d.rng.IntN(2) == 0)
 	d.v, d.saved = v, max(d.saved, v.applied) // a crash can interrupt a checkpoint that is durable already
 	var indirectEntries []Entry
 	for i := v.applied + 1; i < d.next(); i++ {
@@ -82,32 +84,47 @@ func (d *indirectRig) start() {
 	v.MarkConsistent(d.good.index)
 }
 
-// log has entries replace those from an index on, and tells how many have an indirect entry.
-func (d *indirectRig) log(from uint64, ops ...Op) (indirectEntries int) {
-	var entries []Entry
-	for i, op := range ops {
+// stage returns the entries of some operations, after it has staged what it can of them.
+func (d *indirectRig) stage(ops ...Op) (entries [][]byte) {
+	for _, op := range ops {
 		_, err := d.good.v.Prepare(&op)
 		data, err2 := op.Encode(nil)
 		d.ok(errors.Join(err, err2))
-		entries = append(entries, Entry{from + uint64(i), data})
+		entries = append(entries, data)
 	}
-	planned := d.v.Plan(entries, func() bool { return true })
-	if !d.ok(d.v.Store(planned, d.buf)) {
+	d.staging = true
+	_, err := d.v.Stage(entries, d.buf)
+	d.staging = false
+	d.ok(err)
+	return entries
+}
+
+// log stages operations, and has their entries replace those from an index on. It returns how many are indirect.
+func (d *indirectRig) log(from uint64, ops ...Op) (indirectEntries int) {
+	return d.logEntries(from, d.stage(ops...))
+}
+
+func (d *indirectRig) logEntries(from uint64, all [][]byte) (indirectEntries int) {
+	if d.crashed {
 		return 0
 	}
+	var entries []Entry
+	for i, data := range all {
+		entries = append(entries, Entry{from + uint64(i), data})
+	}
+	adopted := d.v.NoteEntries(entries)
 	d.whole, d.logged = d.whole[:from], d.logged[:from]
 	for _, e := range entries {
 		d.whole, d.logged = append(d.whole, e.Data), append(d.logged, e.Data)
 	}
-	for _, p := range planned {
-		if r, crc := p.IndirectEntry(); r != nil {
-			if crc != wire.CRC(0, d.whole[p.Index()]) {
-				d.t.Fatalf("the checksum of entry %d is wrong", p.Index())
-			}
-			d.logged[p.Index()] = r
-			indirectEntries++
+	for _, p := range adopted {
+		r, crc := p.IndirectEntry()
+		if crc != wire.CRC(0, d.whole[p.Index()]) {
+			d.t.Fatalf("the checksum of entry %d is wrong", p.Index())
 		}
+		d.logged[p.Index()] = r
 	}
+	indirectEntries = len(adopted)
 	d.indirectEntries += indirectEntries
 	return indirectEntries
 }
@@ -205,8 +222,15 @@ func (d *indirectRig) check() {
 	}
 	d.commitAll()
 	d.ok(d.v.RemoveDeferred())
+	d.withdrawOverdue()
+	d.withdrawOverdue()
 	checkSums(d.t, d.v)
 	sameObjects(d.t, d.mem.FS(), d.v)
+}
+
+func (d *indirectRig) withdrawOverdue() {
+	_, err := d.v.WithdrawOverdue()
+	d.ok(err)
 }
 
 func (d *indirectRig) crashAndCheck() {
@@ -216,8 +240,8 @@ func (d *indirectRig) crashAndCheck() {
 	d.check()
 }
 
-// TestCrash_IndirectWrites is TestCrash of entries that are logged long before they are applied, or are replaced, on a disk that is full at times.
-// No read shows what is not applied, and no byte is left in a hole.
+// TestCrash_IndirectWrites is TestCrash of writes that are staged long before they are logged, or never are. Their entries are
+// applied much later, or are replaced. The disk is full at times. No read shows what is not applied, and no byte is left in a hole.
 func TestCrash_IndirectWrites(t *testing.T) {
 	need.LongRun(t)
 	indirectEntries := 0
@@ -232,7 +256,7 @@ func TestCrash_IndirectWrites(t *testing.T) {
 					d.crashed = true
 					[]func(){d.mem.Crash, d.mem.Kill}[d.rng.IntN(2)]()
 				}
-				if op == "writesync" && d.rng.IntN(15) == 0 {
+				if (op == "writesync" || op == "write" && d.staging) && d.rng.IntN(15) == 0 {
 					return syscall.ENOSPC
 				}
 				return nil
@@ -259,7 +283,7 @@ func TestCrash_IndirectWrites(t *testing.T) {
 
 func (d *indirectRig) step() {
 	near := 16 + d.next()/4*4%52
-	switch n := d.rng.IntN(40); {
+	switch n := d.rng.IntN(50); {
 	case n == 0:
 		d.newFile()
 	case n < 5:
@@ -270,12 +294,18 @@ func (d *indirectRig) step() {
 		d.log(d.next(), d.some(near), d.some(near))
 	case n < 25:
 		d.reads(near)
+	case n < 30:
+		d.unlogged = d.stage(d.write(near+4*d.rng.Uint64N(3), 4), d.write(near+12, 2))
+	case n < 34:
+		d.logEntries(d.next(), d.unlogged)
+	case n < 35:
+		d.withdrawOverdue()
 	default:
 		d.commit(1 + d.rng.IntN(4))
 	}
 }
 
-// Goal: a write is written indirectly where that is safe and pays, and nowhere else. It is to 1 MiB at 8 MiB, after what a case does.
+// Goal: a write is written indirectly where that is safe, and nowhere else. It is to 1 MiB at 8 MiB, after what a case does.
 func TestPlan(t *testing.T) {
 	const at = 32
 	done := func(d *indirectRig, ops ...Op) { d.log(d.next(), ops...); d.commitAll() }
@@ -286,9 +316,9 @@ func TestPlan(t *testing.T) {
 		want   int
 	}{
 		"a hole":              {func(*indirectRig, *Op) {}, 1},
-		"a small file":        {func(d *indirectRig, op *Op) { done(d, snap(Snapshot, "s", d.file())) }, 0},
-		"alone and short":     {func(d *indirectRig, op *Op) { *op = d.write(at, 1) }, 0},
-		"short, in a stream":  {func(d *indirectRig, op *Op) { d.log(d.next(), d.write(at+4, 3)); *op = d.write(at, 1) }, 1},
+		"an empty layer":      {func(d *indirectRig, op *Op) { done(d, snap(Snapshot, "s", d.file())) }, 0},
+		"short":               {func(d *indirectRig, op *Op) { op.Data = op.Data[:minIndirectBytes-disk.BlockBytes] }, 0},
+		"over a staged write": {func(d *indirectRig, op *Op) { d.stage(d.write(at+3, 1)) }, 0},
 		"parts of blocks":     {func(d *indirectRig, op *Op) { op.Offset += 512 }, 0},
 		"zeros":               {func(d *indirectRig, op *Op) { op.Data = make([]byte, MaxIOBytes) }, 0},
 		"not allowed":         {func(d *indirectRig, op *Op) { op.Cred = user(7) }, 0},
@@ -351,12 +381,13 @@ func TestIndirectWrite_NoEntry(t *testing.T) {
 	}
 }
 
-// Goal: a resync leaves nothing of indirect writes that were never committed, and a checkpoint no claim.
+// Goal: a resync leaves nothing of indirect writes that were never committed or never logged, and a checkpoint no claim.
 func TestRestore_IndirectWrites(t *testing.T) {
 	d := newIndirectRig(t, 1)
 	if d.log(d.next(), d.write(32, 4), d.write(40, 4)) != 2 {
 		t.Fatal("no receipts")
 	}
+	d.stage(d.write(48, 4))
 	for range 3 {
 		d.good.must(d.write(33, 1))
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math"
 
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/extent"
@@ -31,24 +32,53 @@ func (c writeIntent) path() string {
 
 // claims holds the durable claims.
 type claims struct {
-	gate  chan struct{}          // a lock that is also held during I/O
-	until map[writeIntent]uint64 // a checkpoint that holds this entry ends it
+	gate    chan struct{} // a lock that is also held during I/O; taken before indirectWrites.mu
+	durable map[writeIntent]bool
+}
+
+// intents returns the claims that a write needs.
+func (d *IndirectWrite) intents() (all []writeIntent) {
+	for part := d.off / claimBytes; part*claimBytes < d.end; part++ {
+		all = append(all, writeIntent{d.object, part})
+	}
+	return all
 }
 
 // claim returns once an indirect write's place is claimed, and its object's name is durable.
 func (v *Volume) claim(d *IndirectWrite) error {
 	v.claims.gate <- struct{}{}
 	defer func() { <-v.claims.gate }()
-	for part := d.off / claimBytes; part*claimBytes < d.end; part++ {
-		c := writeIntent{d.object, part}
-		if v.claims.until[c] == 0 {
-			if err := v.writeClaim(c); err != nil {
-				return err
-			}
+	for _, c := range d.intents() {
+		if v.claims.durable[c] {
+			continue
 		}
-		v.claims.until[c] = max(v.claims.until[c], d.index)
+		if err := v.writeClaim(c); err != nil {
+			return err
+		}
+		v.claims.durable[c] = true
 	}
 	return nil
+}
+
+// keepClaims keeps the claims of a write that is no longer staged, until a checkpoint holds an entry. It needs mu.
+func (s *indirectWrites) keepClaims(d *IndirectWrite, index uint64) {
+	for _, c := range d.intents() {
+		s.claimedUntil[c] = max(s.claimedUntil[c], index)
+	}
+}
+
+// neededClaims returns the claims that must outlast the checkpoint at index, and forgets the others.
+func (s *indirectWrites) neededClaims(index uint64) map[writeIntent]uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.claimedUntil, func(_ writeIntent, until uint64) bool { return until <= index })
+	needed := maps.Clone(s.claimedUntil)
+	for _, w := range s.staged {
+		for _, c := range w.intents() {
+			needed[c] = math.MaxUint64
+		}
+	}
+	return needed
 }
 
 func (v *Volume) writeClaim(c writeIntent) error {
@@ -75,19 +105,20 @@ func (v *Volume) release(index uint64) error {
 	s.mu.Unlock()
 	v.claims.gate <- struct{}{}
 	defer func() { <-v.claims.gate }()
-	for c, until := range v.claims.until {
-		if until > index {
+	needed := s.neededClaims(index)
+	for c := range v.claims.durable {
+		if needed[c] != 0 {
 			continue
 		}
 		if err := v.fs.Remove(c.path()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		delete(v.claims.until, c)
+		delete(v.claims.durable, c)
 	}
 	return nil
 }
 
-// RecoverIntents must be called after Open, and before the first Plan or Apply. It gets the log's indirect
+// RecoverIntents must be called after Open, and before the first NoteEntries or Apply. It gets the log's indirect
 // entries after Applied, and the log's last index. If it removes bytes of other entries, their replay writes
 // them again.
 func (v *Volume) RecoverIntents(indirectEntries []Entry, last uint64) error {
@@ -121,7 +152,7 @@ func (v *Volume) RecoverIntents(indirectEntries []Entry, last uint64) error {
 		if err := v.clearHoles(c.object, c.part*claimBytes, min((c.part+1)*claimBytes, MaxFileBytes), &x); err != nil {
 			return err
 		}
-		v.claims.until[c] = max(last, 1)
+		v.claims.durable[c], s.claimedUntil[c] = true, max(last, 1)
 	}
 	return v.fs.SyncDir(claimsDir) // the last run may have ended before this sync
 }

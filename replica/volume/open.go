@@ -51,7 +51,8 @@ func (v *Volume) finishOpen(image []byte) (_ *Volume, err error) {
 	v.mapMemoryBytes.Store(v.freeze(nil).mapMemoryBytes())
 	v.prefetcher.init(fsys)
 	v.indirectWrites.passed, v.indirectWrites.freed = v.applied, map[ObjectID]uint64{}
-	v.claims = claims{gate: make(chan struct{}, 1), until: map[writeIntent]uint64{}}
+	v.indirectWrites.claimedUntil = map[writeIntent]uint64{}
+	v.claims = claims{gate: make(chan struct{}, 1), durable: map[writeIntent]bool{}}
 	v.overflow = overflow.New(fsys, opt.OverflowBytes)
 	v.readNote()
 	saved := object.SavedSums{Index: v.applied, InTableFile: v.saved.table != nil}

@@ -3,35 +3,25 @@ package volume
 import (
 	"slices"
 	"sync"
-
-	"trinas/replica/disk"
+	"time"
 )
 
 // A large write into holes need not go to the disk twice. As an indirect write, its data is made
-// durable in its object before the entry is logged, and the log holds only a record of it. Each
-// replica decides that for itself, entry by entry. Raft's entries and messages do not change
+// durable in its object before its entry exists, and the log holds only a record of it. That may
+// succeed on one replica and fail on another. Raft's entries and messages do not change
 // (DESIGN.md, Indirect writes).
 //
-//	Plan            decides, without I/O                            plan.go
-//	Store           writes and syncs the data, returns the record   indirectwrite.go
+//	Stage           writes and syncs the data                       stage.go, indirectwrite.go
+//	NoteEntries     lets an entry adopt it, without I/O             plan.go
 //	Apply           updates the table and the checksums             indirectapply.go
 //	ResolveEntry    rebuilds the entry for a lagging replica        indirectrecord.go
 //	RecoverIntents  at a start, frees data that has no record       intents.go
 
-// An indirect write costs one more sync than the log alone, including the file system's journal.
-// These limits say when that pays off.
-const (
-	minIndirectBytes = 256 << 10 // in one run, on average
-	streamBytes      = 512 << 10 // of such writes wait to be applied
-	claimedBytes     = 4 << 20   // the object holds already. So it exists, and small files need no claim
-)
-
-// longRunBytes replaces minIndirectBytes on a disk with a slow flush, because each run takes two flushes.
-// The runs of a copy share them (copytarget.go).
-const longRunBytes = MaxIOBytes
+// minIndirectBytes is what the runs of an indirect write must have on average, because each is a request to the disk.
+const minIndirectBytes = 256 << 10
 
 // SetSlowFlush says whether the volume's disk takes milliseconds for a flush, during which it serves no
-// other request. Scattered writes then go through the log and the page cache, where they share flushes.
+// other request. Writes then share flushes where they can.
 func (v *Volume) SetSlowFlush(slow bool) { v.slowFlush.Store(slow) }
 
 // maxAhead limits the entries that are examined for each indirect write.
@@ -49,7 +39,6 @@ type footprint struct {
 	all      bool // of any object; else:
 	file     FileID
 	off, end uint64
-	large    bool // a write that could be written indirectly, by its size
 }
 
 func (r footprint) meets(other footprint) bool {
@@ -64,7 +53,7 @@ func footprintOf(e Entry, op *Op) footprint {
 		return footprint{index: e.Index}
 	case touches == touchesRange:
 		if op.decodeEntry(e.Data) == nil {
-			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end(), large: len(op.Data) >= minIndirectBytes && !op.Bad}
+			return footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end()}
 		}
 	case touches == touchesAllIfResizing:
 		if op.Decode(e.Data) == nil && op.Set.Size == nil {
@@ -74,7 +63,7 @@ func footprintOf(e Entry, op *Op) footprint {
 	return footprint{index: e.Index, all: true}
 }
 
-// indirectWrites tracks the entries that are in the log, but not yet in the table.
+// indirectWrites tracks the entries that are in the log but not yet in the table, and the writes that are staged.
 type indirectWrites struct {
 	mu      sync.Mutex // taken before Volume.mu; not held across I/O
 	op      Op         // the buffer for decoding
@@ -84,7 +73,8 @@ type indirectWrites struct {
 	ahead   []footprint // those of the entries after passed and barrier
 	last    uint64      // of the log
 
-	copyTarget copyTarget
+	staged     []*stagedWrite // they never overlap
+	conflictAt time.Time      // when an entry last touched one that it could not adopt
 
 	waiting []*IndirectWrite // not applied, by index
 	cut     []*IndirectWrite // whose entries the log has replaced
@@ -93,12 +83,13 @@ type indirectWrites struct {
 	// freed has, for each object, the last entry that has freed blocks and that no checkpoint covers. A
 	// replay would free them again, and so destroy the only copy of an indirect write there.
 	freed map[ObjectID]uint64
+	// claimedUntil has, for each claim, the entry that a checkpoint must hold before the claim may end.
+	claimedUntil map[writeIntent]uint64
 }
 
-// Plan must get all entries before the log does, in the log's order. They replace the earlier ones from their
-// first index on. If wanted returns true, it returns the indirect writes to store before the entries are
-// logged. It never waits for the disk.
-func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectWrite) {
+// NoteEntries must get all entries before the log does, in the log's order. They replace the earlier ones from
+// their first index on. It returns the indirect writes of those whose data is staged. It never waits for the disk.
+func (v *Volume) NoteEntries(entries []Entry) (adopted []*IndirectWrite) {
 	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,20 +99,15 @@ func (v *Volume) Plan(entries []Entry, wanted func() bool) (planned []*IndirectW
 		if r.off < r.end && s.op.Kind == Write {
 			v.prefetchPlanned(&s.op, e.Index, s.passed)
 		}
-		if r.large {
-			v.noteLargeWrite(r)
-		}
-		if r.large && s.isInUndisturbedStream(r) && (!v.slowFlush.Load() || v.BatchesCopy() || s.isInLongRun(r)) && wanted() {
-			if d := v.planWrite(e, r); d != nil {
-				s.waiting, planned = append(s.waiting, d), append(planned, d)
-			}
+		if d := s.adopt(e, r); d != nil {
+			s.waiting, adopted = append(s.waiting, d), append(adopted, d)
 		}
 		if s.ahead = append(s.ahead, r); r.all || len(s.ahead) > maxAhead {
 			s.barrier, s.ahead = e.Index, nil
 		}
 	}
 	s.op.Data, s.op.Fill = nil, nil
-	return planned
+	return adopted
 }
 
 // makePlace records that the log now ends with a new entry.
@@ -129,6 +115,7 @@ func (s *indirectWrites) makePlace(index uint64) {
 	switch {
 	case index > s.last+1: // after a resync
 		s.barrier, s.ahead = index-1, nil
+		s.abandonStaged()
 	case index <= s.last:
 		s.barrier = min(s.barrier, index-1)
 		s.ahead = slices.DeleteFunc(s.ahead, func(r footprint) bool { return r.index >= index })
@@ -143,63 +130,12 @@ func (s *indirectWrites) makePlace(index uint64) {
 	s.last = index
 }
 
-// isInUndisturbedStream reports whether the entries before a write leave its blocks unchanged, and
-// whether enough of them are large.
-func (s *indirectWrites) isInUndisturbedStream(r footprint) bool {
-	if s.paused > 0 || s.barrier > s.passed || r.index <= s.passed || slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) {
-		return false
-	}
-	return !slices.ContainsFunc(s.ahead, r.meets) && s.streamWith(r) >= streamBytes
-}
-
-// streamWith returns the bytes of a write and of the large ones ahead of it.
-func (s *indirectWrites) streamWith(r footprint) uint64 {
-	bytes := r.end - r.off
-	for _, other := range s.ahead {
-		if other.large {
-			bytes += other.end - other.off
-		}
-	}
-	return bytes
-}
-
-// isInLongRun reports whether a write and the large ones ahead of it cover longRunBytes without a gap.
-func (s *indirectWrites) isInLongRun(r footprint) bool {
-	for grown := true; grown && r.end-r.off < longRunBytes; {
-		grown = false
-		for _, other := range s.ahead {
-			if other.large && other.file == r.file && (other.end == r.off || other.off == r.end) {
-				r.off, r.end, grown = min(r.off, other.off), max(r.end, other.end), true
-			}
-		}
-	}
-	return r.end-r.off >= longRunBytes
-}
-
-// planWrite checks the write that was just decoded against the table.
-func (v *Volume) planWrite(e Entry, r footprint) *IndirectWrite {
-	s, op := &v.indirectWrites, &v.indirectWrites.op
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	in := v.target(op)
-	if in == nil || !v.consistent() || op.Fill != nil || r.off%disk.BlockBytes != 0 || r.end%disk.BlockBytes != 0 {
-		return nil
-	}
-	id, x := in.object(), in.blocks()
-	if x.Blocks*disk.BlockBytes < claimedBytes || x.AnyAllocated(r.off, r.end) || s.freed[id] != 0 ||
-		slices.ContainsFunc(v.digests, (*comparison).runs) {
-		return nil
-	}
-	pieces, bytes := cut(nil, in, op.Offset, op.Data), uint64(0)
-	for _, p := range pieces {
-		if bytes += p.end - p.off; p.hole {
-			return nil
-		}
-	}
-	if bytes < minIndirectBytes*uint64(max(len(pieces), 1)) {
-		return nil
-	}
-	return &IndirectWrite{footprint: r, until: r.index, object: id, pieces: pieces, entry: e.Data}
+// isUndisturbed reports whether a write's blocks are left alone by the unapplied entries, and by the other indirect
+// writes that have yet to end. It needs mu.
+func (s *indirectWrites) isUndisturbed(r footprint) bool {
+	return s.barrier <= s.passed && !slices.ContainsFunc(s.ahead, r.meets) &&
+		!slices.ContainsFunc(s.cut, func(d *IndirectWrite) bool { return d.meets(r) }) &&
+		!slices.ContainsFunc(s.staged, func(w *stagedWrite) bool { return w.meets(r) })
 }
 
 // target returns the file that a write would change if it were applied now, or nil.
@@ -211,13 +147,14 @@ func (v *Volume) target(op *Op) *inode {
 	return in
 }
 
-// PauseIndirectWrites prevents new indirect writes until resume is called. None is left once the entry last
-// is applied.
+// PauseIndirectWrites prevents new indirect writes until resume is called. No entry has one left once the
+// entry last is applied.
 func (v *Volume) PauseIndirectWrites() (last uint64, resume func()) {
 	s := &v.indirectWrites
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.paused++
+	s.abandonStaged()
 	for _, d := range slices.Concat(s.waiting, s.cut) {
 		last = max(last, d.until)
 	}

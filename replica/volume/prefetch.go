@@ -12,7 +12,7 @@ import (
 // ZFS needs the rest of a record. Entries are applied one at a time, so each write would wait for the
 // reads of all earlier ones. Those reads are therefore made ahead, in parallel. They only fill caches.
 //
-// Plan starts them, so that they overlap with the log's sync. Prefetch starts them for the other entries:
+// NoteEntries starts them, so that they overlap with the log's sync. Prefetch starts them for the other entries:
 // those of a replay or a resync, and those that were logged far ahead of Apply or before their object was open.
 //
 // Records are only requested, and not awaited. A short blocking system call keeps its processor in Go's
@@ -30,7 +30,7 @@ type prefetcher struct {
 	queue     chan prefetch
 	unitBytes uint64 // of a record on ZFS, and otherwise of a block
 
-	plannedFrom, plannedTo atomic.Uint64 // Plan has started the reads of the entries with these indexes
+	plannedFrom, plannedTo atomic.Uint64 // NoteEntries has started the reads of the entries with these indexes
 }
 
 func (p *prefetcher) init(fsys disk.FS) {
@@ -47,7 +47,7 @@ type prefetch struct {
 	block bool // its block and checksum are needed, and not only its record
 }
 
-// Prefetch starts the reads that an entry needs, unless Plan has. The caller of Apply calls it up to
+// Prefetch starts the reads that an entry needs, unless NoteEntries has. The caller of Apply calls it up to
 // PrefetchEntries ahead. It is optional, and never waits for the disk.
 func (v *Volume) Prefetch(e Entry) {
 	planned := v.prefetcher.plannedFrom.Load() <= e.Index && e.Index <= v.prefetcher.plannedTo.Load()
@@ -60,7 +60,7 @@ func (v *Volume) Prefetch(e Entry) {
 	}
 }
 
-// prefetchPlanned is Plan's part, for a write at index.
+// prefetchPlanned is NoteEntries's part, for a write at index.
 func (v *Volume) prefetchPlanned(op *Op, index, applied uint64) {
 	from := &v.prefetcher.plannedFrom
 	if index > applied+PrefetchEntries || !v.prefetchEdges(op) {

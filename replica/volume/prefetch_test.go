@@ -25,7 +25,7 @@ func TestPrefetch_Records(t *testing.T) {
 			must(t, err)
 			e, before := Entry{r.index + 1 + uint64(i), data}, len(r.v.prefetcher.queue)
 			if i < 4 { // the others are fetched by a resync
-				r.v.Plan([]Entry{e}, never)
+				r.v.NoteEntries([]Entry{e})
 			}
 			r.v.Prefetch(e)
 			if got := len(r.v.prefetcher.queue) - before; onZFS && got != c.reads || !onZFS && got != 0 {

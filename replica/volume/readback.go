@@ -248,14 +248,14 @@ func (v *Volume) checkResyncMark(repair bool) []readback.Damage {
 func (v *Volume) checkClaims(repair bool) (found []readback.Damage) {
 	v.claims.gate <- struct{}{}
 	defer func() { <-v.claims.gate }()
-	if len(v.claims.until) == 0 {
+	if len(v.claims.durable) == 0 {
 		return nil
 	}
 	names, err := v.fs.List(claimsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return v.checked(claimsDir, fmt.Errorf("it cannot be listed: %w", err), false, nil)
 	}
-	for c := range v.claims.until {
+	for c := range v.claims.durable {
 		if _, there := slices.BinarySearch(names, path.Base(c.path())); !there {
 			found = append(found, v.checked(c.path(), fs.ErrNotExist, repair, func() error { return v.writeClaim(c) })...)
 		}

@@ -20,3 +20,6 @@ func (l *Log) AwaitRoom() { l.AwaitQueue() }
 
 // Deprecated: Use LacksSpace.
 func (l *Log) LacksRoom() bool { return l.LacksSpace() }
+
+// Deprecated: No append waits in another queue any more, so Expect counts nothing.
+func (l *Log) Expect([]*raftpb.Entry) (arrived func()) { return func() {} }

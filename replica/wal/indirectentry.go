@@ -95,20 +95,3 @@ func (g *Group) SavedCommit() uint64 {
 func (g *Group) SaveCommit(index uint64, done func(error)) {
 	g.log.enqueue(item{op: opCommit, group: g, index: index, done: done})
 }
-
-// Expect counts entries towards the limit of AwaitQueue while they wait in another queue, before
-// they are appended. Calling arrived removes them from the count.
-func (l *Log) Expect(entries []*raftpb.Entry) (arrived func()) {
-	bytes := int64(0)
-	for _, e := range entries {
-		bytes += cacheCost(e)
-	}
-	count := func(n int64) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.queued += n
-		l.dequeued.Broadcast()
-	}
-	count(bytes)
-	return func() { count(-bytes) }
-}

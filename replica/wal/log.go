@@ -109,7 +109,7 @@ type Log struct {
 	prepare  sync.Cond  // the preparer waits here
 	writing  bool       // a goroutine is writing, and owns w
 	queue    []item     // bounded by Raft's limit on entries in flight, and by AwaitQueue
-	queued   int64      // cacheCost of the entries that are queued, expected or being written
+	queued   int64      // cacheCost of the entries that are queued or being written
 	dequeued sync.Cond  // signalled when queued decreases, or the log fails or closes
 	groups   map[uint64]*Group
 	closing  bool  // no further items are accepted

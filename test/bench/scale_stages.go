@@ -33,7 +33,7 @@ var stages = []stage{
 	{"sender", "trinas/replica/transport.(*raftQueue).write", true},
 	{"receiver", "trinas/replica/transport.(*Transport).receive", true},
 	{"log writer", "trinas/replica/wal.(*Log).writeQueue", false},
-	{"indirect writer", "trinas/replica/group.(*Group).indirectWriteLoop", false},
+	{"indirect writer", "trinas/replica/group/internal/staging.(*Storer).Run", false},
 	{"applier", "trinas/replica/group.(*Group).applyAll", false},
 	{"write-back", "trinas/replica/group.(*Group).WriteBack", false},
 }

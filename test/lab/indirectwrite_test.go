@@ -3,26 +3,37 @@ package lab
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 )
 
-// restore makes a file by large writes, and gives its content.
+// restore makes a file by large writes, and returns its content. After the first 4 MiB, they are all in flight at once.
 func (u *play) restore(n *Node, name string) (all []byte) {
 	u.t.Helper()
-	f := n.File("v", name, true)
-	defer f.Close()
-	for i := range 12 {
-		piece := bytes.Repeat([]byte{byte('a' + i)}, 1<<20)
-		u.must(f.Write(u.ctx, piece, int64(len(all))))
+	var writes sync.WaitGroup
+	errs := make([]error, 12)
+	for i := range errs {
+		piece, off := bytes.Repeat([]byte{byte('a' + i)}, 1<<20), int64(len(all))
 		all = append(all, piece...)
+		writes.Go(func() {
+			f := n.File("v", name, i == 0)
+			defer f.Close()
+			errs[i] = f.Write(u.ctx, piece, off)
+		})
+		if i < 4 {
+			writes.Wait()
+		}
 	}
+	writes.Wait()
+	u.must(errors.Join(errs...))
 	return all
 }
 

@@ -88,9 +88,12 @@ func TestWear(t *testing.T) {
 	after := settled()
 	page, err := n1.Metrics(ctx)
 	u.must(err)
-	bypassed, err := page.Value(`trinas_deposited_bytes_total{volume="v"}`)
-	u.must(err)
-	loggedMiB := 32 - uint64(bypassed)/mib // of the new blocks
+	loggedMiB := uint64(32 + 24) // of the new blocks
+	for _, volume := range []string{"v", "bulk"} {
+		bypassed, err := page.Value(`trinas_deposited_bytes_total{volume="` + volume + `"}`)
+		u.must(err)
+		loggedMiB -= uint64(bypassed) / mib
+	}
 	table, err := n2.CLI(ctx, "df", "--wear")
 	u.must(err)
 	t.Logf("\n%s", table)
@@ -98,8 +101,8 @@ func TestWear(t *testing.T) {
 		pools                       []string
 		guestMiB, leastMiB, mostMiB uint64
 	}{
-		{[]string{"default"}, 48, 32, 60},                       // the page cache may absorb the overwrites
-		{nil, 72, 16 + loggedMiB, 64 + 2*max(loggedMiB, 4) - 8}, // the log also prepares its segments; the first 4 MiB never bypass it
+		{[]string{"default"}, 48, 32, 60},           // the page cache may absorb the overwrites
+		{nil, 72, 16 + loggedMiB, 48 + 2*loggedMiB}, // the log also prepares its segments
 		{[]string{"hdd"}, 24, 24, 32},
 	} {
 		d := after[i]

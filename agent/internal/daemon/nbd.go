@@ -41,7 +41,7 @@ func (d *daemon) listenNBD() {
 // those of NFS.
 func (d *daemon) newDisks(node *replica.Node) *drive.Server {
 	return drive.New(node, drive.Options{
-		HasSmallWrites: node.WantsSplitWrites,
+		ShouldSplit: node.ShouldSplit,
 		NBD: nbd.Options{
 			MaxTotalBytes: d.config.Memory.Share(8, 128*config.MiB), MaxBytes: d.config.Memory.Share(16, 32*config.MiB),
 		},

@@ -12,7 +12,7 @@ import (
 )
 
 // The first byte of a call is its kind. Never reuse a number. Package group has the kinds 1, 2, 4 to
-// 7, 16, 19, 20, 24 and 28 to 31 (group/calls.go). The package that answers a call describes its format.
+// 7, 16, 19, 20, 24, 28 to 31 and 33 (group/calls.go). The package that answers a call describes its format.
 const (
 	Status      = 3               // peers
 	Probe       = 8               // replica/peer_probe.go

@@ -9,14 +9,14 @@ import (
 	"sync"
 )
 
-// On a disk with a slow flush, the scattered writes of a copy share one sync (replica/volume/copytarget.go).
+// On a disk with a slow flush, the scattered writes of a batch share one sync (replica/group/internal/staging).
 // Each step of the batchGuest fills a stripe: a write of 1 MiB, and then pairs of a small and a large one.
 const (
-	stripePairs, pairBytes = 8, blockBytes + mib/4
+	stripePairs, pairBytes = 12, blockBytes + mib/4
 	stripeBytes            = mib + stripePairs*pairBytes
-	stripes                = 7
-	// The first stripes are written at depth 1. The agents measure the flush meanwhile, and detect the copy.
-	shallowStripes = 2
+	stripes                = 6
+	// The first stripe is written at depth 1. The agents measure the flush meanwhile.
+	shallowStripes = 1
 )
 
 // SlowFlushLine on the console asks for disks with a slow flush, until the next cut.
@@ -27,15 +27,20 @@ func (g *guest) writeStripe(ctx context.Context, off int, data []byte) error {
 	for at := mib; at < stripeBytes; at += pairBytes {
 		bounds = append(bounds, at+blockBytes, at+pairBytes)
 	}
+	return g.writeParts(ctx, off, data, bounds, off >= shallowStripes*stripeBytes)
+}
+
+// writeParts writes data in parts between the bounds, at once or one after the other.
+func (g *guest) writeParts(ctx context.Context, off int, data []byte, bounds []int, atOnce bool) error {
 	var writes sync.WaitGroup
 	errs := make([]error, len(bounds)-1)
 	for i := range errs {
 		writes.Go(func() {
-			file := g.node.File(volumeName, batchGuest.image(), false)
+			file := g.node.File(volumeName, g.model.kind.image(), false)
 			defer file.Close()
 			errs[i] = file.Write(ctx, data[bounds[i]:bounds[i+1]], int64(off+bounds[i]))
 		})
-		if off < shallowStripes*stripeBytes {
+		if !atOnce {
 			writes.Wait()
 		}
 	}

@@ -30,7 +30,7 @@ func (k guestKind) image() string {
 	return [guestKinds]string{"nbd.raw", "nfs.raw", "copy.raw", "batch.raw"}[k]
 }
 func (k guestKind) sizeBytes() int {
-	return [guestKinds]int{2 * mib, mib, 7 * mib, stripes * stripeBytes}[k]
+	return [guestKinds]int{2 * mib, mib, mib + copyBursts*burstBytes, stripes * stripeBytes}[k]
 }
 
 type action int
@@ -55,9 +55,10 @@ type step struct {
 const (
 	// snapshotSteps is the distance between snapshots. Each is deleted after the next one is taken.
 	snapshotSteps = 24
-	// A copy begins with enough writes of 64 KiB that those of 1 MiB bypass the log, even if a flush is slow.
-	copyPieces, copyPieceBytes = 64, 64 << 10
-	copySteps                  = 1 + copyPieces + 3 + 1
+	// A copy begins with one MiB, which creates its object. The bursts that follow are deep enough to bypass the log, even if
+	// a flush is slow.
+	copyBursts, burstBytes = 2, 4 * mib
+	copySteps              = 1 + 1 + copyBursts + 1
 )
 
 // model is a guest's image and its snapshots after some steps. The seed decides all steps.
@@ -122,11 +123,11 @@ func (m *model) next() step {
 // copyRange returns the range of a copy's nth write. The last one changes data that has bypassed the log, so
 // a replica that has missed the copy needs a resync.
 func copyRange(n int) (off, end int) {
-	if n < copyPieces {
-		return n * copyPieceBytes, (n + 1) * copyPieceBytes
+	if n == 0 {
+		return 0, mib
 	}
-	if off = copyPieces*copyPieceBytes + (n-copyPieces)*mib; off < copyGuest.sizeBytes() {
-		return off, off + mib
+	if off = mib + (n-1)*burstBytes; off < copyGuest.sizeBytes() {
+		return off, off + burstBytes
 	}
 	return off - 2*mib - blockBytes, off - 2*mib + blockBytes
 }

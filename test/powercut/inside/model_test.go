@@ -12,10 +12,7 @@ func TestModel(t *testing.T) {
 	seen := map[action]bool{}
 	for kind := range guestKinds {
 		m, image := newModel(kind, 1, 0), make([]byte, kind.sizeBytes())
-		steps := copySteps + 1
-		if kind == batchGuest {
-			steps = stripes + 2
-		}
+		steps := [guestKinds]int{3 * snapshotSteps, 3 * snapshotSteps, copySteps + 1, stripes + 2}[kind]
 		for range steps {
 			s, before := m.next(), bytes.Clone(image)
 			seen[s.action] = true

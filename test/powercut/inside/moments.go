@@ -28,7 +28,7 @@ type workload struct {
 	spare *lab.Node // has no guests
 	fail  context.CancelCauseFunc
 	begun chan step    // is offered each step, just before it is taken
-	turn  sync.RWMutex // shared during a step; held for a copy, whose writes bypass the log only if they are alone
+	turn  sync.RWMutex // shared during a step; held for a copy, which a snapshot would keep from bypassing the log
 }
 
 func (w *workload) moments() []moment {
@@ -118,10 +118,10 @@ func (w *workload) copyImage(ctx context.Context, atLargeWrites func()) {
 	w.say("a copy begins")
 	bypassed := false
 	for n := 0; n < copySteps-1 && ctx.Err() == nil; n++ {
-		if n == copyPieces {
+		if n == 1 {
 			atLargeWrites()
 		}
-		if w.takeStep(ctx, w.guests[copyGuest]); n >= copyPieces {
+		if w.takeStep(ctx, w.guests[copyGuest]); n >= 1 {
 			intents, _ := filepath.Glob(filepath.Join(w.lab.Dir, "*/data/volumes/*/claims/*"))
 			bypassed = bypassed || len(intents) > 0
 		}

@@ -3,8 +3,8 @@
 // Operations wait in their image's queue, outside the log, where they delay no other image. Images
 // take turns. Each wait can be cancelled, and has a Reason.
 //
-// The package must never fail an operation, or change the order of an image's writes of one size
-// class. Floor 2.
+// The package must never fail an operation, or change the order of an image's writes of one class.
+// Floor 2.
 package admit
 
 import (
@@ -45,6 +45,8 @@ type Request struct {
 	Writes int
 	// Offset and End are the bytes of the image that a write changes.
 	Offset, End uint64
+	// Staged says that a large write's data takes another way than the log, where it therefore delays nobody.
+	Staged bool
 }
 
 // Queue admits the operations of one group. They are in flight from Enter until Done.
@@ -74,6 +76,7 @@ const (
 	otherClass class = iota
 	smallClass
 	largeClass
+	stagedClass
 	classes
 )
 
@@ -216,9 +219,12 @@ func (q *Queue) Done(t Ticket, applied bool) {
 
 func (q *Queue) lineOf(r Request) *line {
 	key := lineKey{r.Image, otherClass}
-	if r.Bytes >= LargeBytes {
+	switch {
+	case r.Staged:
+		key.class = stagedClass
+	case r.Bytes >= LargeBytes:
 		key.class = largeClass
-	} else if r.MergeBytes > 0 {
+	case r.MergeBytes > 0:
 		key.class = smallClass
 	}
 	l := q.lines[key]
@@ -249,11 +255,13 @@ func (q *Queue) reasonFor(l *line, r Request, now time.Time) Reason {
 		return Merge
 	case r.Writes > 0 && q.pace.holdsBack(now):
 		return Disk
-	case l.class == largeClass && q.large.holdsBack(now):
+	case l.class >= largeClass && q.large.holdsBack(now):
 		return Replica
 	case l.class == smallClass && q.hasUsedShare(l, now):
 		return Share
 	case l.class == largeClass && q.large.isFull(), q.bytes > 0 && q.bytes+r.Bytes > q.limitBytes:
+		return LogBusy
+	case l.class == stagedClass && q.bytes > 0 && q.bytes+r.Bytes > q.limitBytes/4*3: // the others must find space
 		return LogBusy
 	}
 	return Admitted
@@ -267,7 +275,12 @@ func (q *Queue) start(l *line, r Request, now time.Time) Ticket {
 		q.large.number++
 		q.large.bytes += r.Bytes
 		t.load = q.large.bytes
+	}
+	if l.class >= largeClass {
 		q.chargeLarge(r.Bytes, now)
+	}
+	if l.class == stagedClass && l.inFlight > largeLeast {
+		q.large.waitedAt = now
 	}
 	if r.Image == q.throttle.image {
 		q.throttle.credit -= r.MergeBytes

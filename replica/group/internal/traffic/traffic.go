@@ -1,4 +1,4 @@
-// Package traffic decides how a volume's followers forward their writes, whether they relay the leader's, and how fast
+// Package traffic decides how a volume's followers forward their writes, which of them get copies ahead of the log, and how fast
 // large writes may be. It judges by the large entries of the last half second.
 //
 // References let the origin of a write acknowledge it first, so commits do not wait for the follower that needs the
@@ -58,8 +58,8 @@ type Director struct {
 	commit    uint64 // the commit index at the previous tick
 	followers map[uint64]*record
 
-	entries int // large ones since the previous Route
-	trial   relayTrial
+	recentCommits [stalledTicks]uint64 // at the latest ticks, the oldest first
+	count         int                  // of the followers at the previous tick
 }
 
 type largeEntry struct {
@@ -131,13 +131,16 @@ func (d *Director) record(id uint64) *record {
 }
 
 // NoteEntry records an appended entry. origin is the follower that has forwarded it and kept a copy, or 0.
-func (d *Director) NoteEntry(index uint64, bytes int, origin uint64) {
+// stored says that all followers have stored its data, so that it is no backlog for any.
+func (d *Director) NoteEntry(index uint64, bytes int, origin uint64, stored bool) {
 	if bytes < admit.LargeBytes {
 		return
 	}
-	d.large = append(d.large, largeEntry{index, d.large[len(d.large)-1].totalBytes + uint64(bytes)})
-	d.large = d.large[max(len(d.large)-maxLargeEntries, 0):]
-	if d.entries++; origin != 0 {
+	if !stored {
+		d.large = append(d.large, largeEntry{index, d.large[len(d.large)-1].totalBytes + uint64(bytes)})
+		d.large = d.large[max(len(d.large)-maxLargeEntries, 0):]
+	}
+	if origin != 0 {
 		d.record(origin).forwarded.bytes += uint64(bytes)
 	} else {
 		d.own.bytes += uint64(bytes)
@@ -159,6 +162,8 @@ func (d *Director) Tick(commit uint64, followers []Follower, queued bool) (bytes
 	d.committed.bytes = d.bytesBetween(d.commit, commit)
 	written := d.committed.tick(d.every)
 	d.own.tick(d.every)
+	copy(d.recentCommits[:], d.recentCommits[1:])
+	d.recentCommits[stalledTicks-1], d.count = commit, len(followers)
 
 	worst, forwarded := absent, 0.0
 	for _, f := range followers {
@@ -179,6 +184,9 @@ func (d *Director) Tick(commit uint64, followers []Follower, queued bool) (bytes
 	}
 	return bytesPerSecond, slowest
 }
+
+// Followers returns the number of followers with data as of the last tick.
+func (d *Director) Followers() int { return d.count }
 
 // Advice returns a member's advice as of the last tick.
 func (d *Director) Advice(id uint64) Advice { return d.record(id).advice }

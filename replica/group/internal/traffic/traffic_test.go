@@ -32,7 +32,7 @@ func (m model) run() (mbPerSecond float64, mostBytes, bottleneck uint64) {
 		}
 		for credit += admitted / 1000; credit >= entryBytes; credit -= entryBytes {
 			commit++
-			d.NoteEntry(commit, entryBytes, 2)
+			d.NoteEntry(commit, entryBytes, 2, false)
 		}
 		if ms%m.flushMs == 0 {
 			synced, writing = writing, min(float64(commit), writing+m.capacity*1000*float64(m.flushMs)/entryBytes)

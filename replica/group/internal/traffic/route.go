@@ -1,0 +1,36 @@
+package traffic
+
+// Route says which followers get copies of large writes before those are proposed (internal/staging).
+type Route struct {
+	Sound  []uint64 // those that have no known fault, and keep up with the log
+	Needed int      // the number of followers whose acknowledgement a commit needs now
+
+	// First may pass the leader's own writes on to the other follower. It is 0 unless there are two, and both are sound.
+	First     uint64
+	Congested bool // entries wait for the links to both
+}
+
+// Route is called after Tick. voters is the number of all voting members.
+func (d *Director) Route(followers []Follower, voters int) (r Route) {
+	for _, f := range followers {
+		if f.Alive && r.Needed < voters/2 { // a witness stands in only for one that is absent
+			r.Needed++
+		}
+		if f.Alive && f.KeepsCopies && !f.Impaired && !f.OnFallback && f.Match >= d.recentCommits[0] {
+			r.Sound = append(r.Sound, f.ID)
+		}
+	}
+	if len(followers) != 2 || len(r.Sound) != 2 {
+		return r
+	}
+	first, second := followers[0], followers[1]
+	a, b := d.record(first.ID).forwarded.perSecond, d.record(second.ID).forwarded.perSecond
+	if !first.Relays || second.Relays && b < a {
+		first = second
+	}
+	// If the followers' guests write much too, all ports are busy already.
+	if mostlyOwn := a+b < busyBytesPerSecond || d.own.perSecond > 2*(a+b); mostlyOwn && first.Relays {
+		r.First, r.Congested = first.ID, followers[0].Congested && followers[1].Congested
+	}
+	return r
+}

@@ -29,6 +29,7 @@ type rig struct {
 	end   context.CancelFunc
 	data  []byte
 	fails func() bool // decides for each call to a follower
+	push  func(to uint64) time.Duration
 
 	mu      sync.Mutex
 	batches [][]volume.FileID // the images of the entries that were proposed together
@@ -44,6 +45,7 @@ type request struct {
 func newRig(t *testing.T) *rig {
 	ctx, end := context.WithCancel(t.Context())
 	r := &rig{end: end, data: make([]byte, mib), fails: func() bool { return false }}
+	r.push = func(uint64) time.Duration { return time.Millisecond }
 	r.Pipeline = NewPipeline(ctx, Options{Peers: r, Copies: copies.NewStore(0), Log: slog.New(slog.DiscardHandler),
 		NameOf: func(node uint64) string { return fmt.Sprint(node) }, WindowBytes: windowBytes,
 		CanStage: func(*volume.Op) (bool, bool) { return true, false }, StageHere: r.stageHere, Propose: r.propose,
@@ -64,8 +66,8 @@ func (r *rig) call(ctx context.Context, takes time.Duration) error {
 	}
 }
 
-func (r *rig) Push(ctx context.Context, _, _ uint64, _ copies.Token, _ []byte) error {
-	return r.call(ctx, time.Millisecond)
+func (r *rig) Push(ctx context.Context, to, _ uint64, _ copies.Token, _ []byte) error {
+	return r.call(ctx, r.push(to))
 }
 
 func (r *rig) Stage(ctx context.Context, _ uint64, _ []byte) error {
@@ -163,6 +165,37 @@ func TestPipeline_Turns(t *testing.T) {
 		}
 		deep.Wait()
 	})
+}
+
+// Goal: a follower that is far slower than the other is left out. If both are slow, the leader's port is the cause, and
+// the writes are still staged.
+func TestPipeline_SlowPushes(t *testing.T) {
+	const slowPush = time.Second
+	for _, c := range []struct {
+		slow    []uint64
+		members int
+	}{{[]uint64{3}, 1}, {[]uint64{2, 3}, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			defer r.end()
+			r.SetRoute(traffic.Route{Sound: []uint64{2, 3}, Needed: 1}) // no relays
+			r.burst(t.Context(), 8, 1)
+			r.push = func(to uint64) time.Duration {
+				if slices.Contains(c.slow, to) {
+					return slowPush
+				}
+				return time.Millisecond
+			}
+			r.staged = 0
+			began := time.Now()
+			r.burst(t.Context(), 8, 1)
+			took, members := time.Since(began), len(r.spreader.members())
+			if r.staged != 8 || members != c.members || members == 1 && took >= slowPush {
+				t.Errorf("slow followers %v: %d of 8 writes were staged, %d followers take part, and 8 MiB took %v",
+					c.slow, r.staged, members, took)
+			}
+		})
+	}
 }
 
 // Goal: whatever fails or is cancelled, each submitted write is proposed once, none gets into the log before an earlier one

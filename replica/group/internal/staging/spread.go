@@ -23,7 +23,10 @@ const (
 	restTime = 2 * time.Second
 )
 
-var errSlowDisk = errors.New("its disk is far slower than the others")
+var (
+	errSlowDisk = errors.New("its disk is far slower than the others")
+	errSlowLink = errors.New("a write took far longer to reach it than usual")
+)
 
 // spreader gives the followers copies of writes, and knows which of them take part.
 type spreader struct {
@@ -175,23 +178,40 @@ func (s *spreader) plan(w *Write, bytes int) spreadPlan {
 }
 
 // pushToEach returns when all calls have ended. The first to end shows the speed of the leader's port.
+//
+// The plan's timeout applies only once a commit has enough copies. If all followers are late, the port has become slower,
+// and whole entries would only add to its load.
 func (s *spreader) pushToEach(ctx context.Context, plan spreadPlan, c *Copies, encoded []byte) {
 	began, measured := time.Now(), plan.loadBytes == 0
+	inTime, expire := context.WithCancel(ctx)
+	defer expire()
+	timer := time.AfterFunc(longestCall, expire)
+	defer timer.Stop()
+	if len(c.Holders) >= plan.needed {
+		timer.Reset(plan.timeout)
+	}
 	push := func(m *member) {
-		calling, cancel := within(ctx, m.ctx, plan.timeout)
+		calling, cancel := context.WithCancel(inTime)
 		defer cancel()
+		defer context.AfterFunc(m.ctx, cancel)()
 		err := s.opt.Peers.Push(calling, m.id, 0, c.Token, encoded)
+		took, late := time.Since(began), err != nil && inTime.Err() != nil && ctx.Err() == nil
+		if late {
+			err = errSlowLink
+		}
 		if err != nil && ctx.Err() == nil {
 			s.leaveOut(m, err)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.sendingBytes -= len(encoded); err == nil {
-			c.Holders = append(c.Holders, m.id)
+			if c.Holders = append(c.Holders, m.id); len(c.Holders) == plan.needed {
+				timer.Reset(min(max(plan.timeout, timeoutFactor*took), longestCall) - took)
+			}
 		}
-		if !measured && (err == nil || errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil) {
+		if !measured && (err == nil || late) {
 			measured = true
-			s.relays.noteDirect(plan.loadBytes, time.Since(began))
+			s.relays.noteDirect(plan.loadBytes, took)
 		}
 	}
 	var calls sync.WaitGroup

@@ -56,6 +56,9 @@ func (w *workload) startBatchedCopy(ctx context.Context) (err error) {
 	fmt.Println(SlowFlushLine)
 	g := w.guests[batchGuest]
 	for range stripes - 1 {
+		if err := w.awaitReplicas(ctx); err != nil { // one that lags gets the stripe through its log
+			return err
+		}
 		w.takeStep(ctx, g)
 		if err = w.expectSharedSyncs(); err == nil {
 			go w.takeStep(ctx, g)

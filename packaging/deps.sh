@@ -4,9 +4,9 @@
 # It never removes a package. One that provides a listed name counts as that package: Proxmox's QEMU
 # provides qemu-utils, and installing Debian's would remove Proxmox.
 #
-# No service is started or enabled by it: make bench wants nfs-ganesha's and rpcbind's programs, and
-# their services would take ports 2049 and 111 of the machine. Services of packages that were there
-# before are left alone.
+# No service is started or enabled by it: the tests need only the programs, and an NFS server and
+# rpcbind would take ports 2049 and 111 of the machine. Services of packages that were there before
+# are left alone.
 set -eu
 
 installed() {
@@ -71,9 +71,6 @@ fi
 
 # Nor shall they start at the next boot.
 if [ -d /run/systemd/system ]; then
-    case "$missing " in *" nfs-ganesha "*)
-        $sudo systemctl disable -q nfs-ganesha.service nfs-ganesha-lock.service ;;
-    esac
     case "$missing " in *" nfs-kernel-server "*)
         $sudo systemctl disable -q nfs-server.service ;;
     esac

@@ -27,7 +27,8 @@ const (
 
 // scaleBench is the part that measures large volumes. Each row starts clusters of its own.
 type scaleBench struct {
-	*longBench
+	*bench
+	trials []trial
 	clusters int // started so far
 }
 
@@ -66,7 +67,7 @@ func (b *scaleBench) rows() []scaleRow {
 // measureScale runs the selected rows. A row that fails does not keep the others from running: it
 // is listed as missed, and its error is returned beside the figures.
 func measureScale(ctx context.Context, s settings) (*figures, error) {
-	b := &scaleBench{longBench: &longBench{bench: &bench{settings: s, started: time.Now()}}}
+	b := &scaleBench{bench: &bench{settings: s, started: time.Now()}}
 	var errs []error
 	for _, row := range b.rows() {
 		if !s.pattern.MatchString(row.name) || row.optional && s.pattern.String() == "" || ctx.Err() != nil {
@@ -230,4 +231,9 @@ func oneIf(yes bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+func (b *scaleBench) note(t trial) {
+	b.trials = append(b.trials, t)
+	b.say("%s: %.2f%s (%s); %s", t.Name, t.Value, t.Unit, t.goalText(), t.Detail)
 }

@@ -185,3 +185,6 @@ func (s *system) residentBytes() (sum int64, err error) {
 	}
 	return sum, nil
 }
+
+// nbdURL is the name by which QEMU opens an active image.
+func nbdURL(disk control.Disk) string { return "nbd+unix:///" + disk.Export + "?socket=" + disk.Socket }

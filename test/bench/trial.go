@@ -6,7 +6,7 @@ import (
 	"text/tabwriter"
 )
 
-// trial is one figure of the long part, with what is wanted of it.
+// trial is one figure of the scale part, or a limit of the machine, with what is wanted of it.
 type trial struct {
 	Name   string  `json:"name"`
 	Value  float64 `json:"value"`

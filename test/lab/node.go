@@ -154,7 +154,8 @@ func (n *Node) AwaitStart(ctx context.Context) error {
 // agentScript runs in the mount namespace that ip-netns(8) creates. It hides the machine's /run: through
 // rpcbind's socket there, the agent would take over and then delete the registrations of an installed
 // trinas. SYSTEMD_EXEC_PID tells the agent that it is started again when it is killed (see Supervise).
-const agentScript = `mount -n -t tmpfs tmpfs /run && SYSTEMD_EXEC_PID=$$ exec "$0" agent "$@"`
+// The agent has the timer slack of trinas.service, where the kernel lets a shell set that.
+const agentScript = `echo 500000 2>/dev/null >/proc/self/timerslack_ns; mount -n -t tmpfs tmpfs /run && SYSTEMD_EXEC_PID=$$ exec "$0" agent "$@"`
 
 // Launch starts the agent and does not wait for anything.
 func (n *Node) Launch(ctx context.Context) error {

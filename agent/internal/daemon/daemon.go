@@ -173,7 +173,6 @@ func (d *daemon) Run(ctx context.Context) (err error) {
 	}()
 	beside, stop := context.WithCancel(ctx)
 	d.stopBackground = stop
-	d.background.Go(func() { keepTimersCoarse(beside, d.log) })
 	d.warnOfConfig()
 
 	if d.diskFailure == nil {

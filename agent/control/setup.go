@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"trinas/agent/internal/timing"
 )
 
 // SetupOptions are the admin's choices for a node that creates or joins a cluster (level 8). An
@@ -121,14 +123,11 @@ func (c *Client) awaitRestart(ctx context.Context, s Setup) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()
-	for {
-		if st, err := c.Status(ctx); err == nil && st.Status != nil && st.Node.Diskless == "" && len(st.Nodes) > 0 && st.Agent.State == Running {
-			return nil
-		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-			return &Error{Text: fmt.Sprintf("the agent has prepared %s, but does not run with it yet", s.DataDir), Hint: "see trinas status, and journalctl -u trinas"}
-		}
+	if timing.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
+		st, err := c.Status(ctx)
+		return err == nil && st.Status != nil && st.Node.Diskless == "" && len(st.Nodes) > 0 && st.Agent.State == Running, nil
+	}) != nil {
+		return &Error{Text: fmt.Sprintf("the agent has prepared %s, but does not run with it yet", s.DataDir), Hint: "see trinas status, and journalctl -u trinas"}
 	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/agent/internal/ask"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -112,7 +113,7 @@ func (s *inject) prepare(ctx context.Context, first string) error {
 	if _, err := s.run.probe.await(soon, func(w written) bool { return w.primary == first }); err != nil {
 		return fmt.Errorf("wait until %s is primary: %w", first, err)
 	}
-	if err := pause(ctx, tailTime); err != nil { // so that the pause of this handover is not counted for the fault
+	if err := timing.Sleep(ctx, tailTime); err != nil { // so that the pause of this handover is not counted for the fault
 		return err
 	}
 	if p, _ := s.host.opt.Node.Primary(s.run.Volume); p != first {
@@ -158,7 +159,7 @@ func (s *inject) move(ctx context.Context) error {
 			err = s.returned(ctx)
 		}
 		acted <- err
-		if s.run.Kind != Handover && pause(watch, stayTime) == nil {
+		if s.run.Kind != Handover && timing.Sleep(watch, stayTime) == nil {
 			enough()
 		}
 	}()
@@ -180,7 +181,7 @@ func (s *inject) move(ctx context.Context) error {
 		return err
 	}
 	s.round.UpToDate = time.Since(s.round.At)
-	if err := pause(ctx, tailTime); err != nil { // some pauses may not be over yet
+	if err := timing.Sleep(ctx, tailTime); err != nil { // some pauses may not be over yet
 		return err
 	}
 	s.round.Windows, err = s.marks(ctx, false)
@@ -201,7 +202,7 @@ func (s *inject) returned(ctx context.Context) error {
 // slow measures three periods of slowTime: before a throttle on the victim, with it, and after it. The last
 // one begins when the cluster has recovered, and no log counts as slow.
 func (s *inject) slow(ctx context.Context, primary string) (err error) {
-	if err := pause(ctx, slowTime); err != nil {
+	if err := timing.Sleep(ctx, slowTime); err != nil {
 		return err
 	}
 	if s.round.Before, err = s.marks(ctx, true); err != nil {
@@ -212,7 +213,7 @@ func (s *inject) slow(ctx context.Context, primary string) (err error) {
 	if _, err := s.ask(ctx, s.req.Victim, request{Do: doAct, Kind: SlowDisk}); err != nil {
 		return err
 	}
-	if err := pause(ctx, slowTime); err != nil {
+	if err := timing.Sleep(ctx, slowTime); err != nil {
 		return err
 	}
 	if s.round.Windows, err = s.marks(ctx, true); err != nil {
@@ -229,7 +230,7 @@ func (s *inject) slow(ctx context.Context, primary string) (err error) {
 	if _, err := s.marks(ctx, false); err != nil { // the time of the recovery belongs to no period
 		return err
 	}
-	if err := pause(ctx, slowTime); err != nil {
+	if err := timing.Sleep(ctx, slowTime); err != nil {
 		return err
 	}
 	s.round.After, err = s.marks(ctx, true)
@@ -336,18 +337,8 @@ func poll(ctx context.Context, every time.Duration, f func() error) error {
 		if err == nil || errors.Is(err, errRefused) {
 			return err
 		}
-		if pause(ctx, every) != nil {
+		if timing.Sleep(ctx, every) != nil {
 			return fmt.Errorf("%w (%w)", err, ctx.Err())
 		}
-	}
-}
-
-// pause waits for d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/willscott/go-nfs"
 
+	"trinas/agent/internal/timing"
 	"trinas/nfsgw/nfs3"
 	"trinas/nfsgw/rpc"
 )
@@ -103,11 +104,9 @@ func (f *File) Patiently(ctx context.Context, verb string, call func(ctx context
 		if final(err) {
 			return fmt.Errorf("%s %s/%s through %s: %w", verb, f.volume, f.name, f.through, err)
 		}
-		select {
-		case <-ctx.Done():
+		if timing.Sleep(ctx, retryInterval) != nil {
 			return fmt.Errorf("%s %s/%s through %s: %w; last answer: %w",
 				verb, f.volume, f.name, f.through, ctx.Err(), err)
-		case <-time.After(retryInterval):
 		}
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"trinas/agent/internal/program"
 )
 
 const (
@@ -69,7 +71,7 @@ func (g *Guest) Start(ctx context.Context) error {
 	}
 	ctx, g.stop = context.WithCancel(ctx)
 	cmd := exec.CommandContext(ctx, "ping", "-i", "0.2", g.Address)
-	if _, err := exec.LookPath("fping"); err == nil {
+	if program.IsInstalled("fping") {
 		cmd = exec.CommandContext(ctx, "fping", "-l", "-p", strconv.Itoa(int(pingEvery.Milliseconds())), g.Address)
 	}
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
@@ -243,16 +245,7 @@ func run(ctx context.Context, node, name string, args ...string) ([]byte, error)
 	if here, _, _ := strings.Cut(host, "."); node != "" && node != here {
 		words = slices.Concat([]string{"ssh", "-o", "BatchMode=yes", "root@" + node}, words)
 	}
-	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
-	out, err := cmd.Output()
-	if err != nil {
-		said := ""
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-			said = ": " + strings.TrimSpace(string(exit.Stderr))
-		}
-		return nil, fmt.Errorf("%s: %w%s", strings.Join(words, " "), err, said)
-	}
-	return out, nil
+	return program.Output(ctx, words[0], words[1:]...)
 }
 
 func (g *GuestReport) table() table {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -200,7 +201,7 @@ func (l *Leader) inject(ctx context.Context, req request) (*Round, error) {
 		if a.Round != nil {
 			return a.Round, nil
 		}
-		if err := pause(ctx, retryEvery); err != nil {
+		if err := timing.Sleep(ctx, retryEvery); err != nil {
 			return nil, err
 		}
 	}
@@ -208,7 +209,7 @@ func (l *Leader) inject(ctx context.Context, req request) (*Round, error) {
 
 // renew renews the sessions until ctx ends. An agent that is down gets its renewal when it is back.
 func (l *Leader) renew(ctx context.Context) {
-	for pause(ctx, renewEvery) == nil {
+	for timing.Sleep(ctx, renewEvery) == nil {
 		for _, node := range l.nodes {
 			once, cancel := context.WithTimeout(ctx, renewEvery)
 			_, _ = askAgent(once, l.Ask, node, request{Do: doRenew, Session: l.session}) // a failure is retried at the next renewal

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os/exec"
-	"strings"
 
 	"github.com/go-git/go-billy/v5"
 	"github.com/go-git/go-billy/v5/osfs"
 	"github.com/go-git/go-billy/v5/util"
+
+	"trinas/agent/internal/program"
 )
 
 // files has the operations that trinas performs on the cluster file system, either directly (mounted) or
@@ -105,10 +105,6 @@ func (m mounted) private() error {
 func (m mounted) remove(name string) error { return m.Remove(name) }
 
 func (m mounted) run(ctx context.Context, command string, args ...string) error {
-	out, err := exec.CommandContext(ctx, command, args...).CombinedOutput()
-	if err != nil {
-		said := strings.Fields(string(out))
-		return fmt.Errorf("%s %s: %w: %s", command, strings.Join(args, " "), err, strings.Join(said[:min(len(said), 50)], " "))
-	}
-	return nil
+	_, err := program.Output(ctx, command, args...)
+	return err
 }

@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/program"
 	"trinas/replica/text"
 )
 
@@ -24,15 +22,11 @@ const (
 	sendTimeout = 30 * time.Second
 	// checkTimeout is how long the mail server may take to say whether it is running.
 	checkTimeout = 2 * time.Second
-	// outputGrace is how long a background process may keep the output of a finished program open.
-	outputGrace = 200 * time.Millisecond
-	// maxOutputBytes is how much of a failed program's output is reported.
+	// maxOutputBytes is how much of a list in a program's output is reported.
 	maxOutputBytes = 300
 	// maxReadBytes is how much of a program's output is kept.
 	maxReadBytes = 64 << 10
 )
-
-var errTimeout = errors.New("it did not finish")
 
 // partialError is the error of a message that may have reached some of its recipients.
 type partialError struct{ error }
@@ -100,9 +94,9 @@ func (l Local) Send(ctx context.Context, m Message) (string, error) {
 	case "":
 		return "", errors.New("alerts are turned off: set alert.mail or alert.command in trinas.toml")
 	case commandTarget:
-		cmd := exec.Command("/bin/sh", "-c", l.Config.Command)
-		cmd.Stdin, cmd.Env = strings.NewReader(m.body()), append(os.Environ(), m.environment()...)
-		if err = run(ctx, cmd, sendTimeout); err != nil {
+		command := program.Command{Name: "/bin/sh", Args: []string{"-c", l.Config.Command}, Input: strings.NewReader(m.body()),
+			Env: m.environment(), Limit: sendTimeout}
+		if _, err = run(ctx, command); err != nil {
 			err = fmt.Errorf("alert.command: %w; correct it in trinas.toml, then run trinas alert test", err)
 		}
 	default:
@@ -114,7 +108,7 @@ func (l Local) Send(ctx context.Context, m Message) (string, error) {
 // notifyAndMail sends root a mail after all if Proxmox does not take the notification. A failed target is no reason
 // for that, because the mail would go to the same one.
 func (l Local) notifyAndMail(ctx context.Context, m Message) (target string, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("%w within %s", errTimeout, sendTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("%w within %s", program.ErrTimeout, sendTimeout))
 	defer cancel()
 	notify, to := l.recipients()
 	if !notify {
@@ -138,7 +132,7 @@ func (l Local) notifyAndMail(ctx context.Context, m Message) (target string, err
 func (l Local) mailInstead(ctx context.Context, m Message, cause error) (target string, err error) {
 	to := l.Config.Recipients()
 	target = fmt.Sprintf("%s, because %s failed: %v", describe(false, to), proxmoxTarget, cause)
-	if err = l.sendMail(ctx, m, to); err == nil && errors.Is(cause, errTimeout) {
+	if err = l.sendMail(ctx, m, to); err == nil && errors.Is(cause, program.ErrTimeout) {
 		// A target that hangs will not get the mail either, but those after it may.
 		err = partialError{fmt.Errorf("%s: %w, so a target may be unreachable; %s", proxmoxTarget, cause, notificationsAdvice)}
 	}
@@ -150,9 +144,9 @@ func (l Local) sendMail(ctx context.Context, m Message, to []string) error {
 		return err
 	}
 	// The recipients are arguments, so no header can add one. config has checked their form.
-	cmd := exec.Command(l.Sendmail, append([]string{"-i", "-Ftrinas"}, to...)...)
-	cmd.Stdin = strings.NewReader(m.mail(to))
-	if err := run(ctx, cmd, sendTimeout); err != nil {
+	sendmail := program.Command{Name: l.Sendmail, Args: append([]string{"-i", "-Ftrinas"}, to...), Input: strings.NewReader(m.mail(to)),
+		Limit: sendTimeout}
+	if _, err := run(ctx, sendmail); err != nil {
 		return fmt.Errorf("%s: %w; see the mail server's log, then run trinas alert test", l.Sendmail, err)
 	}
 	return nil
@@ -169,8 +163,8 @@ func (l Local) Check(ctx context.Context) (string, error) {
 	}
 	// Postfix's sendmail accepts mail even while Postfix is stopped.
 	postfix := filepath.Join(filepath.Dir(l.Sendmail), "postfix")
-	if _, err := exec.LookPath(postfix); err == nil {
-		if err := run(ctx, exec.Command(postfix, "status"), checkTimeout); err != nil {
+	if program.IsInstalled(postfix) {
+		if _, err := run(ctx, program.Command{Name: postfix, Args: []string{"status"}, Limit: checkTimeout}); err != nil {
 			return target, fmt.Errorf("mail would stay in the queue, because postfix status fails (%w); run systemctl restart postfix", err)
 		}
 	}
@@ -181,51 +175,20 @@ func (l Local) findSendmail() error {
 	if l.Sendmail == "" {
 		return errors.New("an agent that was not started by trinas.service sends no mail; start it with systemctl, or set alert.command")
 	}
-	if _, err := exec.LookPath(l.Sendmail); err != nil {
+	if !program.IsInstalled(l.Sendmail) {
 		return fmt.Errorf("no mail can be sent, because %s is not installed; install a mail server (apt install postfix), set alert.command, "+
 			`or turn alerts off with alert.mail = ""`, l.Sendmail)
 	}
 	return nil
 }
 
-// run runs cmd, and kills it with its children when ctx ends or after limit. It does not wait for a
-// killed process, which may hang in the kernel. The error includes the start of the output.
-func run(ctx context.Context, cmd *exec.Cmd, limit time.Duration) error {
-	_, err := output(ctx, cmd, limit)
-	return err
-}
-
-// output is like run, and returns what a successful program has printed.
-func output(ctx context.Context, cmd *exec.Cmd, limit time.Duration) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w within %s", errTimeout, limit))
-	defer cancel()
-	var out outputStart
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, outputGrace
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := cmd.Start(); err != nil {
-		return "", err
+// run returns all that a successful program has printed. Its error leaves out the command line, which may hold a secret.
+func run(ctx context.Context, c program.Command) (string, error) {
+	c.WithStderr, c.KeepLocale, c.MaxBytes = true, true, maxReadBytes
+	out, err := c.Output(ctx)
+	if failure, is := errors.AsType[*program.Error](err); is {
+		failure.Said = text.Line(failure.Said)
+		return "", program.Reason(failure)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	select {
-	case <-ctx.Done():
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have just ended
-		return "", context.Cause(ctx)
-	case err := <-ended:
-		if err == nil || errors.Is(err, exec.ErrWaitDelay) {
-			return string(out), nil
-		}
-		if said := strings.TrimSpace(string(out[:min(len(out), maxOutputBytes)])); said != "" {
-			return "", fmt.Errorf("%w: %s", err, text.Message(said))
-		}
-		return "", err
-	}
-}
-
-// outputStart keeps the first maxReadBytes that are written to it.
-type outputStart []byte
-
-func (o *outputStart) Write(p []byte) (int, error) {
-	*o = append(*o, p[:min(len(p), maxReadBytes-len(*o))]...)
-	return len(p), nil
+	return string(out), nil
 }

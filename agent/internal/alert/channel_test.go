@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/mail"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -148,13 +147,6 @@ func TestChannel_Failures(t *testing.T) {
 		judge(tt.check, err)
 		_, err = tt.channel.Send(t.Context(), oddMessage())
 		judge(tt.send, err)
-	}
-}
-
-// Goal: a program that hangs is given up at its time limit.
-func TestRun_TimeLimit(t *testing.T) {
-	if err := run(t.Context(), exec.Command("sleep", "600"), time.Millisecond); err == nil || !strings.Contains(err.Error(), "within 1ms") {
-		t.Error(err)
 	}
 }
 

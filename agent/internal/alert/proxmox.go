@@ -6,10 +6,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 
+	"trinas/agent/internal/program"
 	"trinas/replica"
 )
 
@@ -91,7 +91,6 @@ func (p Proxmox) call(ctx context.Context, function string, input any) (string, 
 	if err != nil {
 		return "", err
 	}
-	cmd := exec.Command(p.path("usr/bin/perl"), "-MTrinas::Notify", "-e", "Trinas::Notify::"+function+"()")
-	cmd.Stdin, cmd.Env = bytes.NewReader(raw), append(os.Environ(), "PVE_LOG=info")
-	return output(ctx, cmd, proxmoxTimeout)
+	return run(ctx, program.Command{Name: p.path("usr/bin/perl"), Args: []string{"-MTrinas::Notify", "-e", "Trinas::Notify::" + function + "()"},
+		Input: bytes.NewReader(raw), Env: []string{"PVE_LOG=info"}, Limit: proxmoxTimeout})
 }

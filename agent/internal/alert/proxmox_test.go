@@ -5,13 +5,13 @@ import (
 	"errors"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/program"
 	"trinas/replica"
 )
 
@@ -114,7 +114,7 @@ func TestSend_ProxmoxTargets(t *testing.T) {
 // Goal: the mail that follows a target's hang does not hide it.
 func TestSend_ProxmoxHangs(t *testing.T) {
 	channel, dir := proxmoxHost(t, "", nil)
-	hang := run(t.Context(), exec.Command("sleep", "600"), time.Millisecond)
+	_, hang := run(t.Context(), program.Command{Name: "sleep", Args: []string{"600"}, Limit: time.Millisecond})
 	if _, err := channel.mailInstead(t.Context(), oddMessage(), hang); !isPartial(err) || read(t, dir, "mailed") == "" {
 		t.Error(err)
 	}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 
+	"trinas/agent/internal/program"
 	"trinas/replica"
 )
 
@@ -47,7 +47,8 @@ func (p Proxmox) outcome(ctx context.Context, m Message, log string) (target str
 
 // printsLog reports whether the library is known to log to standard error. Versions 0.8.10 to 0.9.2 use only the journal.
 func (p Proxmox) printsLog(ctx context.Context) bool {
-	out, err1 := output(ctx, exec.Command(p.path("usr/bin/dpkg-query"), "-W", "-f=${Version}", "libpve-rs-perl"), checkTimeout)
+	out, err1 := run(ctx, program.Command{Name: p.path("usr/bin/dpkg-query"), Args: []string{"-W", "-f=${Version}", "libpve-rs-perl"},
+		Limit: checkTimeout})
 	v := make([]int, 3)
 	_, err2 := fmt.Sscanf(out, "%d.%d.%d", &v[0], &v[1], &v[2])
 	return errors.Join(err1, err2) == nil && (slices.Compare(v, []int{0, 8, 10}) < 0 || slices.Compare(v, []int{0, 9, 2}) > 0)

@@ -17,6 +17,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/setup"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/cluster"
 )
@@ -143,20 +144,16 @@ func (w wantedVolume) find(st control.Status) (v replica.VolumeStatus, err error
 const primaryTimeout = 15 * time.Second
 
 // awaitPrimary returns an existing volume once it can be used, as a new one can.
-func (c *cli) awaitPrimary(ctx context.Context, w wantedVolume) (replica.VolumeStatus, error) {
-	for timeout := time.After(primaryTimeout); ; {
+func (c *cli) awaitPrimary(ctx context.Context, w wantedVolume) (v replica.VolumeStatus, err error) {
+	waiting, cancel := context.WithTimeoutCause(ctx, primaryTimeout, fmt.Errorf("volume %s exists, but has no primary: see trinas health", w.name))
+	defer cancel()
+	err = timing.Poll(waiting, moveLook, func() (bool, error) {
 		st, err := c.client().Status(ctx)
 		if err != nil || st.Status == nil {
-			return replica.VolumeStatus{}, cmp.Or(err, replica.ErrNoIdentity)
+			return false, cmp.Or(err, replica.ErrNoIdentity)
 		}
-		v, err := w.find(st)
-		if err != nil || v.Primary != "" {
-			return v, err
-		}
-		select {
-		case <-time.After(moveLook):
-		case <-timeout:
-			return v, fmt.Errorf("volume %s exists, but has no primary: see trinas health", w.name)
-		}
-	}
+		v, err = w.find(st)
+		return v.Primary != "", err
+	})
+	return v, err
 }

@@ -1,12 +1,10 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 
@@ -15,6 +13,7 @@ import (
 	"trinas/agent/check"
 	"trinas/agent/config"
 	"trinas/agent/ha"
+	"trinas/agent/internal/program"
 	"trinas/agent/internal/term"
 	"trinas/agent/pve"
 	"trinas/replica"
@@ -200,8 +199,8 @@ The exit status is 0 if all is well, and 1 if a setting should be changed.`,
 func (c *cli) applyRules(ctx context.Context, commands [][]string) error {
 	for _, args := range commands {
 		line := ha.Command + " " + strings.Join(args, " ")
-		if out, err := exec.CommandContext(ctx, ha.Command, args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s; correct that, and run trinas ha advise --apply again", line, err, bytes.TrimSpace(out))
+		if _, err := program.Output(ctx, ha.Command, args...); err != nil {
+			return fmt.Errorf("%s: %w; correct that, and run trinas ha advise --apply again", line, program.Reason(err))
 		}
 		if err := c.errOut.Printf("Ran %s\n", line); err != nil {
 			return err

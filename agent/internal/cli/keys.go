@@ -11,6 +11,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -109,9 +110,7 @@ func (c *cli) renewKeys(ctx context.Context, client *control.Client) (replica.Ke
 			return keys, nil
 		}
 		show.say("new certificates are missing on " + strings.Join(missing, ", "))
-		select {
-		case <-time.After(moveLook):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, moveLook) != nil {
 			return keys, fmt.Errorf("the cluster has new keys, but %s has no certificate signed by them yet: %w; the renewal continues in the background, and trinas keys list shows its progress",
 				strings.Join(missing, ", "), context.Cause(ctx))
 		}

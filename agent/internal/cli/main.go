@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/agent/notify"
 	"trinas/replica/text"
 )
@@ -65,8 +66,5 @@ const failPause = 2 * time.Second
 
 // pauseAfterFailure waits until the run that began then is failPause old, or a signal asks to end.
 func pauseAfterFailure(ctx context.Context, began time.Time) {
-	select {
-	case <-time.After(time.Until(began.Add(failPause))):
-	case <-ctx.Done():
-	}
+	_ = timing.Sleep(ctx, time.Until(began.Add(failPause))) // it may end early
 }

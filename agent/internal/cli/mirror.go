@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica/text"
 )
 
@@ -222,9 +223,7 @@ func (c *cli) awaitJob(ctx context.Context, verb string, job control.MirrorJob,
 			c.errOut.Control(term.ClearLine)
 			_ = c.errOut.Printf("%d of %d guests %s", done, len(state.Guests), verb)
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, pause) != nil {
 			return state, ctx.Err()
 		}
 	}

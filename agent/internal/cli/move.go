@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -104,9 +105,7 @@ func (c *cli) move(ctx context.Context, wait bool, end term.Result, start func(c
 			}
 			line.say(how)
 		}
-		select {
-		case <-time.After(moveLook):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, moveLook) != nil {
 			return fmt.Errorf("%w; %s", ctx.Err(), moveGoesOnTip)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/preflight"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -54,9 +55,7 @@ The exit status is 0 if the node can stop, 2 if it cannot, and 1 if the agent do
 				if !told {
 					_ = c.errOut.Printf("Waiting, because %s.\n", answer.Blockers[0].String()) // progress only
 				}
-				select {
-				case <-time.After(time.Second):
-				case <-cmd.Context().Done():
+				if timing.Sleep(cmd.Context(), time.Second) != nil {
 					return notOKToStop
 				}
 			}

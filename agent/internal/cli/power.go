@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"os/exec"
 	"strings"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/internal/power"
+	"trinas/agent/internal/program"
 )
 
 // This file has the commands that units run at a host's shutdown.
@@ -72,7 +72,7 @@ func (c *cli) awaitHAMasterCommand() *cobra.Command {
 
 // isHostStopping tells a shutdown from the stop of a single unit.
 func isHostStopping(ctx context.Context) bool {
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails unless "running"
+	state, _ := program.Output(ctx, "systemctl", "is-system-running") // it fails unless "running"
 	return strings.TrimSpace(string(state)) == "stopping"
 }
 

@@ -18,6 +18,7 @@ import (
 	"trinas/agent/internal/reclaim"
 	"trinas/agent/internal/setup"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/agent/pve"
 	"trinas/replica/text"
 )
@@ -283,9 +284,7 @@ func (c *cli) awaitDataDir(ctx context.Context, dir string) error {
 		return nil // it reads the choice when it starts
 	}
 	for filepath.Clean(st.Agent.DataDir) != dir || st.Status == nil && st.Agent.State != control.Waiting {
-		select {
-		case <-time.After(moveLook):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, moveLook) != nil {
 			return fmt.Errorf("%s is mounted, but the agent does not use it yet: see trinas status", dir)
 		}
 		st, _ = c.client().Status(ctx) // it does not answer while it changes

@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/cluster"
 	"trinas/replica/text"
@@ -253,23 +254,18 @@ func freeBytesOn(st *replica.Status, node, pool string) (bytes uint64, known boo
 
 // await calls look with each status until it is done. It returns an obstacle that has lasted for r.patience.
 func (r *rebalancer) await(ctx context.Context, look func(*replica.Status) (done bool, obstacle error)) error {
-	for unhindered := time.Now(); ; {
+	unhindered := time.Now()
+	return timing.Poll(ctx, moveLook, func() (bool, error) {
 		st, err := r.status(ctx)
 		if err != nil {
-			return err
+			return false, err
 		}
-		switch done, obstacle := look(st); {
-		case done:
-			return nil
-		case obstacle == nil:
+		done, obstacle := look(st)
+		if obstacle == nil {
 			unhindered = time.Now()
-		case time.Since(unhindered) >= r.patience:
-			return obstacle
+		} else if !done && time.Since(unhindered) >= r.patience {
+			return false, obstacle
 		}
-		select {
-		case <-time.After(moveLook):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+		return done, nil
+	})
 }

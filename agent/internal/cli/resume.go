@@ -16,6 +16,7 @@ import (
 	"trinas/agent/internal/grant"
 	"trinas/agent/internal/setup"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -163,9 +164,7 @@ func (c *cli) awaitResumed(ctx context.Context) error {
 				return missingDisks(st)
 			}
 		}
-		select {
-		case <-time.After(moveLook):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, moveLook) != nil {
 			return fmt.Errorf("the data directory is recorded, but the agent does not run as that node yet: %w; see trinas health and journalctl -u trinas", ctx.Err())
 		}
 	}

@@ -1,16 +1,15 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"trinas/agent/ha"
 	"trinas/agent/internal/power"
+	"trinas/agent/internal/program"
 	"trinas/agent/pve"
 )
 
@@ -65,7 +64,5 @@ func (c *cli) readBoot(dir pve.Dir) (power.Boot, *power.BootGuests, error) {
 		return power.Boot{}, nil, fmt.Errorf("guests do not wait for their volumes or for HA: %w; see systemctl status pve-cluster", err)
 	}
 	return power.Boot{Agent: c.client(), Limit: time.Duration(cfg.Node.StartupWait), Say: c.tellConsole, HA: c.haHost(cfg).StillDisarmed,
-		Run: func(ctx context.Context, program string, args ...string) ([]byte, error) {
-			return exec.CommandContext(ctx, program, args...).CombinedOutput()
-		}}, &guests, nil
+		Run: program.Output}, &guests, nil
 }

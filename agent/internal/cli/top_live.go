@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica/text"
 )
 
@@ -63,9 +64,7 @@ func (c *cli) liveTop(ctx context.Context, keys *os.File, view topView, first co
 // pollTop has its own goroutine, so that keys work while the agent hangs.
 func pollTop(ctx context.Context, fetch func(context.Context) (control.Top, error), results chan<- topResult) {
 	for {
-		select {
-		case <-time.After(topEvery):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, topEvery) != nil {
 			return
 		}
 		limited, cancel := context.WithTimeout(ctx, topTimeout)

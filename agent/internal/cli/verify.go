@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/internal/term"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/text"
 )
@@ -134,9 +135,7 @@ func (c *cli) verify(ctx context.Context, name string, req replica.VerifyRequest
 		if idleLooks >= maxIdleLooks {
 			return fmt.Errorf("the verification of %s has not started, probably because its primary has restarted: run the command again", name)
 		}
-		select {
-		case <-time.After(moveLook):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, moveLook) != nil {
 			return fmt.Errorf("%w; it continues in the background: see trinas verify %s --status", ctx.Err(), name)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -83,10 +84,7 @@ func (d *daemon) openWhileDiskAnswers() error {
 		for ctx.Err() == nil {
 			_ = replica.ReadDataDir(files) // the opening reports errors
 			reads.Add(1)
-			select {
-			case <-time.After(beatEvery):
-			case <-ctx.Done():
-			}
+			_ = timing.Sleep(ctx, beatEvery) // it may end early
 		}
 	}()
 	return d.openOffline(d.withoutProgress(reads.Load))

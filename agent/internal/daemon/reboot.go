@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"trinas/agent/internal/timing"
 	"trinas/agent/mounts"
 	"trinas/nfsgw/drive"
 	"trinas/replica"
@@ -61,12 +62,7 @@ func (d *daemon) volumesUnused(disks *drive.Server) bool {
 // ctx ends first.
 func awaitService(ctx context.Context, node *replica.Node) bool {
 	unknown := func(v replica.VolumeStatus) bool { return v.Primary == "" }
-	for len(node.Unserved()) > 0 || slices.ContainsFunc(node.Status(ctx).Volumes, unknown) {
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
+	return timing.Poll(ctx, time.Second, func() (bool, error) {
+		return len(node.Unserved()) == 0 && !slices.ContainsFunc(node.Status(ctx).Volumes, unknown), nil
+	}) == nil
 }

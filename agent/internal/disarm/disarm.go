@@ -85,13 +85,3 @@ func (h Host) setMode(ctx context.Context, from, to string) (err error) {
 func (h Host) setPolicy(ctx context.Context, policy string) error {
 	return h.run(ctx, "pvesh", "set", "/cluster/options", "--ha", "shutdown_policy="+policy)
 }
-
-// pause reports whether ctx has lasted that long.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

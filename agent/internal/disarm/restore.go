@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/agent/internal/timing"
 	"trinas/agent/pve"
 )
 
@@ -23,7 +24,7 @@ func (h Host) Restore(ctx context.Context, uptime func() time.Duration) {
 			said = err.Error()
 			h.Say("the changes of trinas shutdown to HA cannot be undone yet: " + said)
 		}
-		if !pause(ctx, restoreEvery) {
+		if timing.Sleep(ctx, restoreEvery) != nil {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"trinas/agent/internal/timing"
 	"trinas/agent/pve"
 )
 
@@ -43,7 +44,7 @@ func (s *site) start(t *testing.T, seed uint64) {
 		s.boot(name)
 	}
 	go func() {
-		for pause(t.Context(), 10*time.Second) {
+		for timing.Sleep(t.Context(), 10*time.Second) == nil {
 			s.change(s.round)
 		}
 	}()
@@ -104,7 +105,7 @@ func (s *site) round() {
 }
 
 func (s *site) run(ctx context.Context, command string, args ...string) (err error) {
-	if !pause(ctx, s.upTo(4*time.Second)) {
+	if timing.Sleep(ctx, s.upTo(4*time.Second)) != nil {
 		return ctx.Err()
 	}
 	s.change(func() {

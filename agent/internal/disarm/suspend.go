@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/agent/internal/timing"
 	"trinas/agent/pve"
 )
 
@@ -78,7 +79,7 @@ func (s *suspension) await(ctx context.Context) (Outcome, error) {
 		if outcome != Unknown && time.Since(s.record.Began) >= settleTime {
 			return outcome, nil
 		}
-		if !pause(ctx, time.Second) {
+		if timing.Sleep(ctx, time.Second) != nil {
 			return Unknown, ctx.Err()
 		}
 	}
@@ -175,7 +176,7 @@ func (h Host) AwaitMaster(ctx context.Context) {
 		records, _ := h.Dir.Shutdowns() // no error may hold the shutdown up
 		status, _ := h.Dir.ManagerStatus()
 		_, err := h.quorum()
-		if err != nil || time.Now().After(records[strings.ToLower(status.Master)].Due) || !h.Dir.HasHAMaster() || !pause(ctx, time.Second/2) {
+		if err != nil || time.Now().After(records[strings.ToLower(status.Master)].Due) || !h.Dir.HasHAMaster() || timing.Sleep(ctx, time.Second/2) != nil {
 			return
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"trinas/agent/image"
 	"trinas/agent/internal/store"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/text"
 	"trinas/replica/volume"
@@ -139,9 +140,7 @@ func (s *Service) Sweep(ctx context.Context) {
 		if complete {
 			wait = sweepEvery
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, wait) != nil {
 			return
 		}
 	}

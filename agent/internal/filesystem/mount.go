@@ -10,12 +10,11 @@ package filesystem
 import (
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
+	"trinas/agent/internal/program"
 	"trinas/agent/mounts"
 )
 
@@ -28,13 +27,7 @@ type Machine struct {
 }
 
 // This is the machine that the program runs on.
-func This() Machine {
-	return Machine{Root: "/", Run: func(ctx context.Context, name string, args ...string) ([]byte, error) {
-		cmd := exec.CommandContext(ctx, name, args...)
-		cmd.WaitDelay = time.Second
-		return cmd.Output()
-	}}
-}
+func This() Machine { return Machine{Root: "/", Run: program.Output} }
 
 // MountOf finds the mount that path lies on, through symbolic links. What is on another machine is not touched.
 func (h Machine) MountOf(path string) (mounts.Mount, bool) {

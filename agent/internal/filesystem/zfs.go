@@ -3,9 +3,7 @@ package filesystem
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -24,12 +22,8 @@ func (p Properties) Bytes(name string) uint64 {
 // Properties asks the zfs program, which needs /dev/zfs. It asks for all, because one unknown name fails the whole command.
 func (h Machine) Properties(ctx context.Context, dataset string) (Properties, error) {
 	out, err := h.Run(ctx, "zfs", "get", "-Hp", "-o", "property,value", "all", dataset)
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && len(exit.Stderr) > 0 {
-		reason, _, _ := strings.Cut(string(exit.Stderr), "\n")
-		err = fmt.Errorf("%w: %s", err, reason)
-	}
 	if err != nil {
-		return nil, fmt.Errorf("zfs get all %s: %w", dataset, err)
+		return nil, err
 	}
 	all := Properties{}
 	for line := range strings.Lines(string(out)) {

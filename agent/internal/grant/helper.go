@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/program"
 	"trinas/agent/internal/reclaim"
 	"trinas/agent/internal/thin"
 )
@@ -147,12 +147,9 @@ func (h *Helper) carryOut(r request, expose func(*os.File) error) (socket *os.Fi
 }
 
 func startKernelSettings() error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	if out, err := exec.CommandContext(ctx, "systemctl", "start", "--no-block", reclaim.Unit).CombinedOutput(); err != nil {
-		return fmt.Errorf("start %s: %w: %s", reclaim.Unit, err, out)
-	}
-	return nil
+	start := program.Command{Name: "systemctl", Args: []string{"start", "--no-block", reclaim.Unit}, Limit: time.Minute}
+	_, err := start.Output(context.Background())
+	return err
 }
 
 func (h *Helper) giveDirectory(p Policy, r request, expose func(*os.File) error) error {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"trinas/agent/image"
+	"trinas/agent/internal/timing"
 	"trinas/nfsgw/drive"
 	"trinas/replica"
 )
@@ -44,7 +45,7 @@ func (n *Node) ClaimForTask(ctx context.Context, volumeName, path, task string) 
 	}
 	deadline := time.Now().Add(answerWait)
 	err = n.excludeOthers(ctx, volumeName, path, task)
-	for errors.Is(err, errNoAnswer) && time.Now().Before(deadline) && sleep(ctx, time.Second) {
+	for errors.Is(err, errNoAnswer) && time.Now().Before(deadline) && timing.Sleep(ctx, time.Second) == nil {
 		if _, err = n.base.Claim(ctx, volumeName, path); err == nil {
 			err = n.excludeOthers(ctx, volumeName, path, task)
 		}
@@ -56,16 +57,6 @@ func (n *Node) ClaimForTask(ctx context.Context, volumeName, path, task string) 
 		n.release(volumeName, path)
 	}
 	return false, fmt.Errorf("image %s: %w", path, err)
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // ClaimForMigration is Claim on the target of a live migration.
@@ -177,7 +168,7 @@ func (n *Node) deactivateUnheld(ctx context.Context, volumeName string, s replic
 // deactivateLater tries until it is done or waiting ends. A try is not cut short by that, so that it
 // cannot overtake the activation that has ended the wait.
 func (n *Node) deactivateLater(waiting context.Context, volumeName string, s replica.ImageState) {
-	for sleep(waiting, retryEvery) {
+	for timing.Sleep(waiting, retryEvery) == nil {
 		holders, err := n.deactivateUnheld(n.life, volumeName, s)
 		if len(holders) > 0 {
 			continue

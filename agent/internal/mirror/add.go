@@ -17,6 +17,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/cluster"
 	"trinas/replica/text"
@@ -158,7 +159,7 @@ func (s *Service) greet(ctx context.Context, addresses []string, token secret) (
 	c := s.newClient(addresses, func(context.Context) ([]storedKey, error) { return []storedKey{{Secret: token}}, nil })
 	defer c.close()
 	for began := time.Now(); ; {
-		if h, err = c.probe(ctx); err == nil || time.Since(began) > listenWait || !sleep(ctx, tickEvery/4) {
+		if h, err = c.probe(ctx); err == nil || time.Since(began) > listenWait || timing.Sleep(ctx, tickEvery/4) != nil {
 			break
 		}
 	}

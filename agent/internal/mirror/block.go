@@ -14,6 +14,7 @@ import (
 	"trinas/agent/internal/problem"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/cluster"
 )
@@ -220,7 +221,7 @@ func (s *Service) awaitNews(ctx context.Context, p pair) {
 		var r storedReport
 		err := p.Read(ctx, p.path(reportFile), &r)
 		// A time in the future stems from a wrong clock, and proves nothing.
-		if age := s.Node.WallClock().Sub(r.NewsAsOf); err != nil || age >= 0 && age < time.Since(s.started) || !sleep(ctx, tickEvery/4) {
+		if age := s.Node.WallClock().Sub(r.NewsAsOf); err != nil || age >= 0 && age < time.Since(s.started) || timing.Sleep(ctx, tickEvery/4) != nil {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
+	"trinas/agent/internal/timing"
 )
 
 // This file is a puller's regular contact with its source, apart from the transfers.
@@ -59,7 +60,7 @@ func (p *puller) keepContact(ctx context.Context) {
 		default:
 			answered, lost = time.Now(), false
 		}
-		if !sleep(ctx, pause) {
+		if timing.Sleep(ctx, pause) != nil {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/timing"
 	"trinas/replica/volume"
 	"trinas/test/seeds"
 )
@@ -233,13 +234,13 @@ func (w *world) endure(source, mirror *site, models map[string]*model, rng *rand
 	var running sync.WaitGroup
 	for _, m := range models {
 		running.Go(func() {
-			for sleep(ctx, time.Duration(m.rng.ExpFloat64()*float64(1500*time.Millisecond))) {
+			for timing.Sleep(ctx, time.Duration(m.rng.ExpFloat64()*float64(1500*time.Millisecond))) == nil {
 				m.step(source)
 			}
 		})
 	}
 	running.Go(func() {
-		for sleep(ctx, 3*time.Second) {
+		for timing.Sleep(ctx, 3*time.Second) == nil {
 			c.check()
 		}
 	})

@@ -6,6 +6,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"trinas/agent/internal/timing"
 )
 
 // link is the network between two sites, in virtual time.
@@ -70,7 +72,7 @@ func (l *link) reset() {
 }
 
 func (l *link) dial(ctx context.Context, address string) (net.Conn, error) {
-	sleep(ctx, 2*l.delay)
+	_ = timing.Sleep(ctx, 2*l.delay)
 	l.mu.Lock()
 	listener, cut := l.listeners[address], l.cut
 	l.mu.Unlock()

@@ -133,16 +133,6 @@ func (s *Service) currentPullers() []*puller {
 	return slices.SortedFunc(maps.Values(s.pullers), func(a, b *puller) int { return cmp.Compare(a.id, b.id) })
 }
 
-// sleep reports whether the time has passed before ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // acquire takes one of a channel's places.
 func acquire(ctx context.Context, places chan struct{}) (release func(), err error) {
 	select {

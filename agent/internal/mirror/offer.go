@@ -13,6 +13,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/cluster"
 	"trinas/replica/volume"
@@ -75,7 +76,7 @@ func (s *Service) awaitTold(ctx context.Context, m mirror) {
 	for {
 		status, err := askPrimary[control.Mirror](ctx, s, m.id, primaryRequest{Do: "status"})
 		untold := slices.ContainsFunc(status.Guests, func(g control.MirroredGuest) bool { return g.Untold })
-		if err != nil || status.Error != "" || !untold || !sleep(ctx, tickEvery/4) {
+		if err != nil || status.Error != "" || !untold || timing.Sleep(ctx, tickEvery/4) != nil {
 			return
 		}
 	}
@@ -156,7 +157,7 @@ const tidyEvery = time.Minute
 // maintainOffers reads the reports of the offers in the volumes that this node leads, and removes
 // what they no longer need.
 func (s *Service) maintainOffers(ctx context.Context) {
-	for tidied := time.Now(); sleep(ctx, reportEvery); {
+	for tidied := time.Now(); timing.Sleep(ctx, reportEvery) == nil; {
 		limited, cancel := context.WithTimeout(ctx, requestLimit)
 		var led []control.Offer
 		for _, o := range s.offers() {

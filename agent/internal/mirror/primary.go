@@ -13,6 +13,7 @@ import (
 	"trinas/agent/internal/ask"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/volume"
 )
@@ -80,7 +81,7 @@ func (s *Service) awaitPuller(ctx context.Context, id string) (*puller, error) {
 				return p, nil
 			}
 		}
-		if time.Since(began) > store.PrimaryWait || !sleep(ctx, tickEvery/20) {
+		if time.Since(began) > store.PrimaryWait || timing.Sleep(ctx, tickEvery/20) != nil {
 			return nil, errors.New("its volume's primary is changing: try again")
 		}
 	}

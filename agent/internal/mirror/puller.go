@@ -13,6 +13,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/protect"
 	"trinas/agent/internal/store"
+	"trinas/agent/internal/timing"
 	"trinas/replica/volume"
 )
 
@@ -174,7 +175,7 @@ func (p *puller) sortedGuests() []*guestState {
 func (p *puller) run(ctx context.Context) {
 	defer p.client.close()
 	for p.load(ctx) != nil {
-		if !sleep(ctx, tickEvery) {
+		if timing.Sleep(ctx, tickEvery) != nil {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/timing"
 	"trinas/replica/volume"
 	"trinas/test/seeds"
 )
@@ -174,7 +175,7 @@ func (w *world) runSpreadFaults(seed uint64) {
 	})
 	checked := map[string]bool{}
 	running.Go(func() {
-		for sleep(ctx, 2*time.Second) {
+		for timing.Sleep(ctx, 2*time.Second) == nil {
 			w.checkCounters(copies, checked)
 		}
 	})

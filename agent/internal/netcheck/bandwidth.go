@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -38,9 +39,7 @@ const quietTime = time.Second
 // bandwidth returns the bytes per second that ping can send. idle is the round trip without load.
 // All tries and runs together send less than 512 MiB.
 func bandwidth(ctx context.Context, ping pingFunc, idle time.Duration) (best int64, err error) {
-	select {
-	case <-time.After(quietTime):
-	case <-ctx.Done():
+	if timing.Sleep(ctx, quietTime) != nil {
 		return 0, ctx.Err()
 	}
 	window := firstWindowBytes

@@ -3,6 +3,8 @@ package pathmtu
 import (
 	"context"
 	"time"
+
+	"trinas/agent/internal/timing"
 )
 
 const (
@@ -35,7 +37,7 @@ func Measure(ctx context.Context, addr string) (sends, arrives int, err error) {
 		}
 	}
 	// The largest size is tried again, because only the answers' rate limit may have been reached.
-	if err := pause(ctx, refill-tries*answerWait); err != nil {
+	if err := timing.Sleep(ctx, refill-tries*answerWait); err != nil {
 		return sends, 0, err
 	}
 	arrives, err = search(min(leastBytes, sends), sends, func(sizes []int) (int, error) { return burst(ctx, addr, sizes) })
@@ -79,7 +81,7 @@ func burst(ctx context.Context, addr string, sizes []int) (int, error) {
 		sockets[i] = s
 		_ = s.send(size) // a packet that cannot be sent does not arrive
 	}
-	if err := pause(ctx, refill); err != nil {
+	if err := timing.Sleep(ctx, refill); err != nil {
 		return 0, err
 	}
 	for i, s := range sockets {
@@ -88,13 +90,4 @@ func burst(ctx context.Context, addr string, sizes []int) (int, error) {
 		}
 	}
 	return len(sizes), nil
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -6,18 +6,16 @@
 package points
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"strings"
 	"syscall"
-	"time"
 
 	"trinas/agent/datadir"
+	"trinas/agent/internal/program"
 )
 
 // RunDir has the locks and temporary files. Only root can write there, unlike in the agent's /run/trinas.
@@ -48,27 +46,12 @@ func lockDir(dir string) (*datadir.Lock, error) {
 	return datadir.Exclusive(dir)
 }
 
-// run returns a program's standard output. Its error has the end of what the program has printed.
-func run(ctx context.Context, program string, args ...string) (string, error) {
-	var stdout, stderr strings.Builder
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, &stderr, time.Second
-	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return "", fmt.Errorf("%s %s: %s", program, args[0], cmp.Or(lastWords(stderr.String()), lastWords(stdout.String()), err.Error()))
-	}
-	return stdout.String(), nil
+func run(ctx context.Context, name string, args ...string) (string, error) {
+	out, err := program.Output(ctx, name, args...)
+	return string(out), err
 }
 
 func lastWords(output string) string {
 	words := strings.Fields(output)
 	return strings.Join(words[max(0, len(words)-60):], " ")
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/datadir"
+	"trinas/agent/internal/timing"
 	"trinas/agent/mounts"
 )
 
@@ -42,7 +43,8 @@ type Mounter struct {
 
 // workDir has the temporary files of the mount at dir. Its process holds a lock on it.
 func (m Mounter) workDir(dir string) string {
-	return filepath.Join(m.RunDir, fmt.Sprintf("mount-%.8x", sha256.Sum256([]byte(dir))))
+	runDir, _ := filepath.Abs(m.RunDir) // programs run in another directory; this fails only if the current one is gone
+	return filepath.Join(runDir, fmt.Sprintf("mount-%.8x", sha256.Sum256([]byte(dir))))
 }
 
 // resolve does not look at the directory itself, because a mount without its process does not answer.
@@ -172,7 +174,7 @@ func (m Mounter) Unmount(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, releaseWait, fmt.Errorf("the process of the mount at %s is still running: end that trinas points mount", dir))
 	defer cancel()
 	for isLocked(work) {
-		if err := sleep(ctx, 50*time.Millisecond); err != nil {
+		if err := timing.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}

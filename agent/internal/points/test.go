@@ -15,6 +15,7 @@ import (
 	"trinas/agent/datadir"
 	"trinas/agent/ha"
 	"trinas/agent/internal/takeover"
+	"trinas/agent/internal/timing"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -65,7 +66,7 @@ func (t *Tester) Begin(ctx context.Context, runDir string, cleanUp []string) (en
 		}
 	}
 	lock, err := lockDir(filepath.Join(runDir, "test"))
-	for tries := 0; errors.Is(err, datadir.ErrInUse) && tries < 10 && sleep(ctx, 100*time.Millisecond) == nil; tries++ {
+	for tries := 0; errors.Is(err, datadir.ErrInUse) && tries < 10 && timing.Sleep(ctx, 100*time.Millisecond) == nil; tries++ {
 		lock, err = lockDir(filepath.Join(runDir, "test")) // its process may be ending
 	}
 	if errors.Is(err, datadir.ErrInUse) {

@@ -15,6 +15,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/image"
 	"trinas/agent/internal/guestformat"
+	"trinas/agent/internal/timing"
 	"trinas/agent/pve"
 	"trinas/replica/text"
 )
@@ -63,7 +64,7 @@ func (t *Tester) Clean(ctx context.Context) {
 func (t *Tester) awaitRelease(ctx context.Context, vmid int) {
 	ctx, cancel := context.WithTimeout(ctx, t.BackupWait)
 	defer cancel()
-	for sleep(ctx, askEvery) == nil {
+	for timing.Sleep(ctx, askEvery) == nil {
 		configs, err := t.Proxmox.GuestConfigs(vmid)
 		if c, exists := configs[vmid]; err != nil || !exists || t.holder(c) == nil {
 			return
@@ -113,7 +114,7 @@ func (t *Tester) removeCopies(ctx context.Context) error {
 func (t *Tester) remove(ctx context.Context, vmid int) (err error) {
 	for tries := 1; ; tries++ {
 		err = t.destroy(ctx, vmid)
-		if _, held := errors.AsType[heldError](err); err == nil || held || tries == removeTries || sleep(ctx, retryAfter) != nil {
+		if _, held := errors.AsType[heldError](err); err == nil || held || tries == removeTries || timing.Sleep(ctx, retryAfter) != nil {
 			break
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"trinas/agent/internal/problem"
+	"trinas/agent/internal/program"
 )
 
 // This file has Proxmox start the guests that need no volume, while pve-guests.service is held back.
@@ -53,9 +54,8 @@ func (b Boot) startEarly(ctx context.Context, unit guestsUnit, guests BootGuests
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	ids := strings.Join(guests.early, ",")
-	if out, err := b.Run(ctx, "systemd-run", earlyUnit(unit.after, ids)...); err != nil {
-		b.Say(fmt.Sprintf("guests on other storage wait too, because systemd-run failed (%v: %s); run pvenode startall --vms %s",
-			err, strings.TrimSpace(string(out)), ids))
+	if _, err := b.Run(ctx, "systemd-run", earlyUnit(unit.after, ids)...); err != nil {
+		b.Say(fmt.Sprintf("guests on other storage wait too, because systemd-run failed (%v); run pvenode startall --vms %s", program.Reason(err), ids))
 		return
 	}
 	b.Say("guests that need no volume start as soon as Proxmox has a quorum: " + problem.NameGuests(guests.early))

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"trinas/agent/internal/ask"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 )
 
@@ -73,9 +74,7 @@ func await(ctx context.Context, limit time.Duration, purpose string, say func(st
 			said, saidAt = why, time.Now()
 			say(fmt.Sprintf("waiting for up to %s %s: %s", time.Until(end).Round(time.Second), purpose, why))
 		}
-		select {
-		case <-time.After(pollEvery):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, pollEvery) != nil {
 			return reasons
 		}
 	}

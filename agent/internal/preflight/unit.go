@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +14,8 @@ import (
 	"time"
 
 	"github.com/coreos/go-systemd/v22/unit"
+
+	"trinas/agent/internal/program"
 )
 
 // Flag is the hidden flag of trinas agent that takes a Scope. The command then prints the result of Run
@@ -34,7 +35,7 @@ func FindUnit(ctx context.Context) *Unit {
 	if _, err := os.Stat("/run/systemd/system"); err != nil || os.Geteuid() != 0 {
 		return nil
 	}
-	files, err := exec.CommandContext(ctx, "systemctl", "cat", unitName).Output()
+	files, err := program.Output(ctx, "systemctl", "cat", unitName)
 	if err != nil {
 		return nil
 	}
@@ -100,7 +101,7 @@ func (u *Unit) Run(ctx context.Context, scope Scope, limit time.Duration) *Fault
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	said, err := exec.CommandContext(ctx, "systemd-run", slices.Concat(args, u.command, []string{"--" + Flag + "=" + string(scope)})...).CombinedOutput()
+	_, err = program.Output(ctx, "systemd-run", slices.Concat(args, u.command, []string{"--" + Flag + "=" + string(scope)})...)
 	answer, _ := os.ReadFile(out.Name()) // without one, the errors below apply
 	var fault *Fault
 	switch {
@@ -110,21 +111,22 @@ func (u *Unit) Run(ctx context.Context, scope Scope, limit time.Duration) *Fault
 		return &Fault{Part: Data, Hangs: true, Cause: fmt.Sprintf("the test of the agent's start did not finish within %s", limit),
 			Next: "see the kernel's log (dmesg) for a disk or a mount that does not answer, and try again"}
 	}
-	why := cmp.Or(string(bytes.TrimSpace(answer)), string(bytes.TrimSpace(said)), fmt.Sprint(err))
+	why := cmp.Or(string(bytes.TrimSpace(answer)), fmt.Sprint(program.Reason(err)))
 	return newFault(Sandbox, "trinas does not run with the settings of "+unitName+": "+strings.Join(strings.Fields(why), " "),
 		"see journalctl -e, and the drop-ins that systemctl cat trinas shows")
 }
 
 // IsActive reports whether the unit's agent has started and is running.
 func IsActive(ctx context.Context) bool {
-	return exec.CommandContext(ctx, "systemctl", "is-active", "--quiet", unitName).Run() == nil
+	_, err := program.Output(ctx, "systemctl", "is-active", "--quiet", unitName)
+	return err == nil
 }
 
 // RecentFailure returns the error with which the unit's agent has just ended, or "". systemd repeats a
 // failed start every two seconds. So this covers the causes that only a start finds, such as a port in use.
 func RecentFailure(ctx context.Context) string {
-	out, _ := exec.CommandContext(ctx, "journalctl", "--quiet", "--since=-30s", "--output=cat",
-		"_SYSTEMD_UNIT="+unitName, "TRINAS_EVENT=agent-failed").Output() // without the journal, no reason is known
+	out, _ := program.Output(ctx, "journalctl", "--quiet", "--since=-30s", "--output=cat",
+		"_SYSTEMD_UNIT="+unitName, "TRINAS_EVENT=agent-failed") // without the journal, no reason is known
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
 	return lines[len(lines)-1]
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"trinas/agent/internal/program"
 	"trinas/agent/pve"
 )
 
@@ -15,7 +17,11 @@ import (
 // script changes its files, and may edit the output.
 func recordedHost(t *testing.T, script string) Host {
 	top := t.TempDir()
-	if _, err := run(t.Context(), "sh", "-ec", `cp testdata/host.txt "$0"; cd "$0"
+	recording, err := filepath.Abs("testdata/host.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := program.Output(t.Context(), "sh", "-ec", `cp "$1" "$0"; cd "$0"
 		mkdir -p sys/module/zfs proc/self pve/mapping pve/nodes/n1/qemu-server pve/nodes/n2/qemu-server
 		for n in 1 2 3; do
 			mkdir -p sys/class/block/nvme0n$n sys/0000:0$n:00.0/nvme0
@@ -31,7 +37,7 @@ func recordedHost(t *testing.T, script string) Host {
 			ln -s "$0/sys/host7/disk" sys/class/block/sdzz/device
 			echo "$2" >sys/class/scsi_host/host7/proc_name
 		}
-		`+script, top); err != nil {
+		`+script, top, recording); err != nil {
 		t.Fatal(err)
 	}
 	h := Host{Proxmox: pve.Dir(top + "/pve"), Name: "n1"}

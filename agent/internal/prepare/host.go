@@ -14,11 +14,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"strings"
 	"time"
 
 	"trinas/agent/internal/filesystem"
@@ -36,25 +32,7 @@ type Host struct {
 
 // This returns the machine that the program runs on.
 func This(proxmox pve.Dir) Host {
-	return Host{Machine: filesystem.Machine{Root: "/", Run: run}, Proxmox: proxmox, Name: pve.HostName()}
-}
-
-func run(ctx context.Context, name string, args ...string) ([]byte, error) {
-	path, err := exec.LookPath(name)
-	if err != nil {
-		path = "/sbin/" + name // su keeps the user's PATH
-	}
-	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Env = append(os.Environ(), "LC_ALL=C.UTF-8") // LVM prints numbers by the locale
-	cmd.WaitDelay = time.Second
-	out, err := cmd.Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
-		err = errors.New(strings.TrimSuffix(strings.Join(strings.Fields(string(exit.Stderr)), " "), "."))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s has failed: %w", name, err)
-	}
-	return out, nil
+	return Host{Machine: filesystem.This(), Proxmox: proxmox, Name: pve.HostName()}
 }
 
 // query decodes the JSON that a program prints. Some print nothing for an empty list.

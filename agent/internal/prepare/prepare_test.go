@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"trinas/agent/internal/program"
 	"trinas/agent/pve"
 	"trinas/test/need"
 )
@@ -30,10 +31,10 @@ func newLoopHost(t *testing.T) *loopHost {
 		if name == "mount" {
 			args = append(args, "--fstab", top+"/etc/fstab")
 		}
-		return run(ctx, name, args...)
+		return program.Output(ctx, name, args...)
 	}
 	h.shell("mkdir -p etc pve/nodes/n1/qemu-server; ln -s /proc /sys .; truncate -s 4G disk")
-	out, err := run(t.Context(), "losetup", "--find", "--show", top+"/disk")
+	out, err := program.Output(t.Context(), "losetup", "--find", "--show", top+"/disk")
 	if err != nil {
 		need.Unavailable(t, "no loop device: %v", err)
 	}
@@ -44,7 +45,7 @@ func newLoopHost(t *testing.T) *loopHost {
 
 func (h *loopHost) shell(script string) string {
 	h.t.Helper()
-	out, err := run(context.Background(), "sh", "-c", fmt.Sprintf("cd '%s'; PATH=$PATH:/sbin DISK=%s; %s", h.Machine.Root, h.request.Source, script))
+	out, err := program.Output(context.Background(), "sh", "-c", fmt.Sprintf("cd '%s'; PATH=$PATH:/sbin DISK=%s; %s", h.Machine.Root, h.request.Source, script))
 	if err != nil {
 		h.t.Fatalf("%s: %v", script, err)
 	}

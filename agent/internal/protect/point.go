@@ -14,6 +14,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/store"
+	"trinas/agent/internal/timing"
 	"trinas/replica"
 	"trinas/replica/cluster"
 	"trinas/replica/volume"
@@ -114,9 +115,7 @@ func (v guestVolume) takePoint(ctx context.Context, g Guest, tag, kind string) (
 		if !errors.Is(err, replica.ErrNoCommonMoment) || try == takeTries {
 			return p, err
 		}
-		select {
-		case <-time.After(takeRepeat):
-		case <-ctx.Done():
+		if timing.Sleep(ctx, takeRepeat) != nil {
 			return p, err
 		}
 	}

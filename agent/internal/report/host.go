@@ -3,16 +3,12 @@ package report
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
-	"time"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/program"
 )
 
 // maxOutputBytes bounds what is read from a program.
@@ -37,16 +33,16 @@ func HostSources(configFile string) []Source {
 		}},
 		journalSource("journal.txt", 30_000, 4<<20, unitFilter()),
 		journalSource("kernel.txt", 3_000, LargeBytes, "--priority=notice _TRANSPORT=kernel"),
-		program("units.txt", "systemctl", slices.Concat([]string{"show", "--property=Id,ActiveState,SubState,Result,MainPID," +
+		programSource("units.txt", "systemctl", slices.Concat([]string{"show", "--property=Id,ActiveState,SubState,Result,MainPID," +
 			"NRestarts,ExecMainStatus,StateChangeTimestamp,MemoryCurrent,MemoryHigh,MemoryMax,DropInPaths"}, units())...),
 		// The types keep df away from the volumes and from /etc/pve.
-		program("filesystems.txt", "df", "--human-readable", "--output", "--type=ext4", "--type=xfs", "--type=btrfs", "--type=zfs"),
+		programSource("filesystems.txt", "df", "--human-readable", "--output", "--type=ext4", "--type=xfs", "--type=btrfs", "--type=zfs"),
 	)
-	if isInstalled("zpool") {
-		sources = append(sources, program("zpool.txt", "zpool", "status"))
+	if program.IsInstalled("zpool") {
+		sources = append(sources, programSource("zpool.txt", "zpool", "status"))
 	}
-	if isInstalled("pveversion") {
-		sources = append(sources, program("pveversion.txt", "pveversion", "--verbose"),
+	if program.IsInstalled("pveversion") {
+		sources = append(sources, programSource("pveversion.txt", "pveversion", "--verbose"),
 			Source{Name: "storage.txt", Read: func(ctx context.Context) (string, error) { return readStorages(ctx, configFile) }})
 	}
 	return sources
@@ -61,12 +57,7 @@ func BeyondAgent(node string) (parts []Part) {
 	return parts
 }
 
-func isInstalled(name string) bool {
-	_, err := exec.LookPath(name)
-	return err == nil
-}
-
-func program(file, name string, args ...string) Source {
+func programSource(file, name string, args ...string) Source {
 	return Source{Name: file, Read: func(ctx context.Context) (string, error) { return run(ctx, name, args...) }}
 }
 
@@ -94,32 +85,7 @@ func readStorages(ctx context.Context, configFile string) (string, error) {
 	return storageText(content), err
 }
 
-// run returns the output of a program, which it kills when ctx ends. A program that hangs in the kernel
-// survives that, but holds neither this process's output nor its working directory open.
 func run(ctx context.Context, name string, args ...string) (string, error) {
-	stdout, stderr := boundedText{limit: maxOutputBytes}, boundedText{limit: maxReasonBytes}
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir, cmd.Env = "/", append(os.Environ(), "LC_ALL=C")
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, &stderr, time.Second
-	err := cmd.Run()
-	switch {
-	case errors.Is(err, exec.ErrNotFound):
-		err = fmt.Errorf("%s is not installed", name)
-	case err != nil:
-		err = fmt.Errorf("%s has failed: %s", name, cmp.Or(strings.TrimSpace(stderr.String()), err.Error()))
-	}
-	return stdout.String(), err
+	out, err := program.Command{Name: name, Args: args, MaxBytes: maxOutputBytes}.Output(ctx)
+	return string(out), err
 }
-
-// boundedText keeps the start of what is written to it.
-type boundedText struct {
-	text  strings.Builder
-	limit int
-}
-
-func (b *boundedText) Write(p []byte) (int, error) {
-	b.text.Write(p[:min(len(p), b.limit-b.text.Len())])
-	return len(p), nil
-}
-
-func (b *boundedText) String() string { return b.text.String() }

@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os/exec"
 	"strconv"
 	"strings"
 	"time"
 
 	"trinas/agent/control"
 	"trinas/agent/ha"
+	"trinas/agent/internal/program"
 	"trinas/agent/pve"
 	"trinas/replica"
 )
@@ -47,10 +47,10 @@ func isStopped(ctx context.Context, client Client, dir pve.Dir, guest string) bo
 		command, folder = "pct", "lxc"
 	}
 	if st, err := client.Status(ctx); err == nil && st.Status != nil && ha.LocalNode(dir, st.Node.Name) == c.Node {
-		out, err := exec.CommandContext(ctx, command, "status", guest).Output()
+		out, err := program.Output(ctx, command, "status", guest)
 		return err == nil && strings.TrimSpace(string(out)) == "status: stopped"
 	}
 	var state struct{ Status string }
-	out, err := exec.CommandContext(ctx, "pvesh", "get", fmt.Sprintf("/nodes/%s/%s/%d/status/current", c.Node, folder, vmid), "--output-format", "json").Output()
+	out, err := program.Output(ctx, "pvesh", "get", fmt.Sprintf("/nodes/%s/%s/%d/status/current", c.Node, folder, vmid), "--output-format", "json")
 	return err == nil && json.Unmarshal(out, &state) == nil && state.Status == "stopped"
 }

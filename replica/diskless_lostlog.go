@@ -34,7 +34,7 @@ func (n *Node) HasLostLog(fsys disk.FS) bool {
 // checkSpareCopies returns an error if this node's old replica of a volume may have the last good copy
 // of a block, unless the volume's loss is accepted.
 func (n *Node) checkSpareCopies(ctx context.Context, volumes []cluster.Volume, accepted []string) error {
-	st := n.status(n.peers.Gather(ctx))
+	st := n.status(n.placement.AwaitStates(ctx, volumes))
 	var needed []string
 	for _, v := range volumes {
 		if !slices.Contains(accepted, v.Name) && !status.CanSpare(&st, v.ID, n.id) {

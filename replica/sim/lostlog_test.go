@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"trinas/replica"
 	"trinas/replica/disk"
+	"trinas/replica/internal/call"
 	"trinas/replica/internal/datadir"
 )
 
@@ -47,6 +49,26 @@ func TestLostLog_Rebuild(t *testing.T) {
 			c.expect(1, "without a log")
 		})
 	}
+}
+
+// Goal: a rebuild is not refused because the other nodes are too busy to report in time.
+func TestLostLog_BusyNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newDisklessCase(t, 9, 3)
+		c.FailDisk(1, false)
+		left := c.loseLog()
+		delay := sync.OnceFunc(func() {
+			c.Net.Pause(1)
+			time.AfterFunc(500*time.Millisecond, func() { c.Net.Resume(1) })
+		})
+		c.Net.Listen(listener{call: func(from, _ uint64, request []byte) {
+			if from == 1 && request[0] == call.Status {
+				delay()
+			}
+		}})
+		c.must(c.Node(1).PrepareNewDisk(context.Background(), left.FS()))
+	})
 }
 
 // Goal: the replicas stay while they are a volume's newest copy, and the refusal says that they would go.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"trinas/replica/cluster"
 	"trinas/replica/internal/status"
 	"trinas/replica/volume"
 )
@@ -30,6 +31,17 @@ func (p *Planner) gather(ctx context.Context, wanted facts, volumes ...volume.ID
 			return reports, err
 		}
 	}
+}
+
+// AwaitStates returns the other nodes' reports once they show which replicas of the volumes are UpToDate, or after
+// FailoverWait. A single round may follow an election too closely, or lack the report of a busy primary.
+func (p *Planner) AwaitStates(ctx context.Context, volumes []cluster.Volume) map[uint64]status.Report {
+	var ids []volume.ID
+	for _, v := range volumes {
+		ids = append(ids, v.ID)
+	}
+	reports, _ := p.gather(ctx, states, ids...) // the caller judges what is missing
+	return reports
 }
 
 // checkFacts returns an error for the first volume that lacks a fact. mayCome says that its failover will end that.

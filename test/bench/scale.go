@@ -28,7 +28,7 @@ const (
 // scaleBench is the part that measures large volumes. Each row starts clusters of its own.
 type scaleBench struct {
 	*bench
-	trials []trial
+	trials   []trial
 	clusters int // started so far
 }
 

@@ -16,6 +16,11 @@ import (
 	"trinas/test/need"
 )
 
+func TestMain(m *testing.M) {
+	need.PrivateMounts()
+	m.Run()
+}
+
 // Goal: a volume behaves alike on ext4, XFS and btrfs, from its first write to a disk without a free byte and back (conform).
 func TestConformance(t *testing.T) {
 	program := trinasProgram(t)

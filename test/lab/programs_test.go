@@ -20,6 +20,7 @@ var programs struct {
 }
 
 func TestMain(m *testing.M) {
+	need.PrivateMounts()
 	dir, err := os.MkdirTemp("", "trinas-programs-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "create a directory for the programs under test:", err)

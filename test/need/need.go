@@ -1,6 +1,6 @@
 // Package need is the one place where tests are skipped. It records each test that the machine cannot
-// run, so that make test can list them and .ci/run can fail for them. Every package's tests may import
-// this one.
+// run, so that make test can list them and .ci/run can fail for them. It also gives tests the private mounts
+// that they need. Every package's tests may import this one.
 package need
 
 import (

@@ -23,6 +23,7 @@ import (
 
 	"trinas/replica/text"
 	"trinas/test/lab"
+	"trinas/test/need"
 	"trinas/test/soak/inside"
 	"trinas/test/soak/noise"
 )
@@ -41,6 +42,7 @@ func main() {
 	if os.Getpid() == 1 && os.Getenv("role") != "" {
 		inside.Main()
 	}
+	need.PrivateMounts()
 	opt := options{bulkBytes: 2 << 30}
 	flag.StringVar(&opt.binary, "binary", "build/trinas", "the trinas program")
 	flag.StringVar(&opt.kernel, "kernel", "build/kernel", "the directory that test/kernel.sh has created")

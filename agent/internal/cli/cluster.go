@@ -8,6 +8,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/agentuser"
 	"trinas/agent/internal/term"
 )
 
@@ -52,7 +53,7 @@ trinas.toml(5).`,
 						return err
 					}
 				}
-				return c.offerToAgent(options.DataDir, func() (err error) {
+				return agentuser.Offer(c.socket, options.DataDir, func() (err error) {
 					inv.Created, err = c.client().InitWith(cmd.Context(), cluster, node, options)
 					return err
 				})
@@ -123,7 +124,7 @@ other. It stores and serves no guest data. See trinas-witness(7).`,
 				if token == "" {
 					return errors.New("a token is needed: trinas token prints one on a member; give it by --token or --token-file")
 				}
-				return c.offerToAgent(options.DataDir, func() (err error) {
+				return agentuser.Offer(c.socket, options.DataDir, func() (err error) {
 					chosen, err = c.client().JoinWith(cmd.Context(), node, args[0], token, witness, options)
 					return err
 				})

@@ -3,7 +3,7 @@
 // Commands reach a running agent only through the control API. They must never decide what replica,
 // nfsgw or rescue decide. They print only through screen, which escapes unprintable characters.
 //
-// Floor 10.
+// Floor 11.
 package cli
 
 import (

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/agentuser"
 	"trinas/agent/internal/setup"
 	"trinas/agent/internal/term"
 	"trinas/replica/text"
@@ -48,11 +49,11 @@ The new directory is recorded in /var/lib/trinas-state/trinas.auto.toml.`,
 				return err
 			}
 			line := newProgress(c.errOut, c.json)
-			move := setup.Move{To: to, OwnFiles: ownFiles(), Progress: func(done, total int64) {
+			move := setup.Move{To: to, OwnFiles: agentuser.OwnFiles(), Progress: func(done, total int64) {
 				line.say(fmt.Sprintf("copying %s: %d %%", text.Bytes(uint64(total)), 100*done/total))
 			}}
 			var moved setup.Moved
-			err = asAgentUser(configPath, cfg, to, func() (err error) {
+			err = agentuser.Do(configPath, cfg, to, func() (err error) {
 				moved, err = setup.This(cfg, configPath).MoveData(cmd.Context(), move)
 				return err
 			})

@@ -11,6 +11,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/agentuser"
 	"trinas/agent/internal/grant"
 	"trinas/agent/internal/setup"
 	"trinas/agent/internal/term"
@@ -92,7 +93,7 @@ func (c *cli) offerPoolDir(ctx context.Context, name string, dir control.PoolDir
 			return pool, err
 		}
 	}
-	err = c.offerToAgent(offered, func() (err error) {
+	err = agentuser.Offer(c.socket, offered, func() (err error) {
 		pool, err = send(ctx, name, dir)
 		return err
 	})

@@ -9,6 +9,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/agentuser"
 	"trinas/agent/internal/grant"
 	"trinas/agent/internal/preflight"
 )
@@ -79,7 +80,7 @@ func (c *cli) testUpgrade(ctx context.Context, fromRoot bool) (fault *preflight.
 		return fault, serves
 	}
 	_ = c.out.Printf("Giving the data directory to the user %s, while the agent keeps running ...\n", grant.UserName) // progress only
-	if err := eachServiceDir(grant.Policy.Share); err != nil {
+	if err := agentuser.Share(); err != nil {
 		return &preflight.Fault{Part: preflight.Data, Cause: fmt.Sprintf("the user %s cannot get the data directory: %v", grant.UserName, err),
 			Next: "correct that"}, serves
 	}

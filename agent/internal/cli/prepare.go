@@ -14,6 +14,7 @@ import (
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/agentuser"
 	"trinas/agent/internal/prepare"
 	"trinas/agent/internal/reclaim"
 	"trinas/agent/internal/setup"
@@ -267,7 +268,7 @@ func (c *cli) putToUse(ctx context.Context, h setup.Host, r prepare.Request, res
 			return fmt.Errorf("%s is mounted, but is not a pool yet: %w", r.Dir, err)
 		}
 	case use.Choose:
-		if err := asAgentUser(h.ConfigFile, h.Config, r.Dir, func() error { return h.Choose(r.Dir) }); err != nil {
+		if err := agentuser.Do(h.ConfigFile, h.Config, r.Dir, func() error { return h.Choose(r.Dir) }); err != nil {
 			return err
 		}
 		return c.awaitDataDir(ctx, r.Dir)

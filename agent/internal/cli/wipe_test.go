@@ -12,8 +12,8 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/agentuser"
 	"trinas/replica"
-	"trinas/replica/cluster"
 	"trinas/replica/disk"
 )
 
@@ -61,7 +61,7 @@ func TestCommand_Wipe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range ownFiles() {
+	for _, name := range agentuser.OwnFiles() {
 		if !slices.Contains(strings.Fields(strings.ReplaceAll(string(purge), ";", " ")), name) {
 			t.Errorf("debian/trinas.postrm leaves %s", name)
 		}
@@ -178,14 +178,5 @@ func TestCommand_WipeStateDir(t *testing.T) {
 		if left, _ := os.ReadDir(c.StateDir); err != nil || len(left) > 0 {
 			t.Errorf("%q, %v; the state directory has %v", out, err, left)
 		}
-	}
-}
-
-// Goal: wipe warns that a volume with a witness may have its only current copy here, and no other volume.
-func TestWipe_WarnsOfLastCurrentCopy(t *testing.T) {
-	m := replica.Membership{ID: 1, Node: "n1", Members: []replica.Member{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4, Witness: true}}}
-	m.Volumes = []cluster.Volume{{Name: "three", Replicas: []uint64{1, 2, 3}}, {Name: "pair", Replicas: []uint64{1, 2, 4}}}
-	if text := new(wipeFlags).lossOfMember(m, nil).String(); !strings.Contains(text, "only current copy of pair, unless") {
-		t.Errorf("wipe says: %s", text)
 	}
 }

@@ -159,7 +159,7 @@ func TestWipe_Pools(t *testing.T) {
 func TestWipe_PoolsOfDisklessNode(t *testing.T) {
 	s := newStoppedNode(t)
 	usb := s.subdirectory(s.usb)
-	s.must(errors.Join(os.RemoveAll(s.data), os.Rename(usb, usb+wipedSuffix)))
+	s.must(errors.Join(os.RemoveAll(s.data), os.Rename(usb, usb+".wiped")))
 	s.expect(true, "wipe --yes n1", "only replica of", "bulk", "--force")
 	s.expect(false, "wipe --yes n1 --force", "and pool hdd in", "and pool usb in")
 	s.expectEmpty(s.hdd, s.usb)

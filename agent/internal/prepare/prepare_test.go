@@ -13,6 +13,11 @@ import (
 	"trinas/test/need"
 )
 
+func TestMain(m *testing.M) {
+	need.PrivateMounts()
+	m.Run()
+}
+
 // LVM and ZFS need a kernel of their own: see test/hosts.
 
 // loopHost has a blank loop device, real programs, and an fstab and guests of its own.

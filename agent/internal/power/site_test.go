@@ -1,8 +1,9 @@
-package cli
+package power
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -11,13 +12,12 @@ import (
 	"time"
 
 	"trinas/agent/internal/disarm"
-	"trinas/agent/internal/power"
 	"trinas/agent/pve"
 )
 
 // Goal: the host powers off by its deadline, although it has no quorum and another host does not answer. The
 // result names all that has failed. No real command runs.
-func TestShutdown_DespiteFailures(t *testing.T) {
+func TestSiteShutdown_DespiteFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		const members = `{"nodelist": {"N1": {"online": 1}, "n2": {"online": 1}, "n3": {"online": 1}, "n4": {"ip": "192.0.2.4"}}}`
@@ -34,18 +34,18 @@ func TestShutdown_DespiteFailures(t *testing.T) {
 			}
 			return nil
 		}
-		s := shutdown{host: disarm.Host{Dir: pve.Dir(dir), Name: "n1", Run: run, Say: func(string) {}}, all: true, deadlineFile: dir + "/d/f"}
-		s.announcement = power.OfSite(dir + "/socket")
-		result, err := s.run(t.Context(), 2*time.Minute)
+		s := SiteShutdown{Host: disarm.Host{Dir: pve.Dir(dir), Name: "n1", Run: run, Say: func(string) {}}, All: true, DeadlineFile: dir + "/d/f"}
+		s.Announcement = OfSite(dir + "/socket")
+		result, err := s.Run(t.Context(), 2*time.Minute)
 		for _, want := range []string{"no quorum", "run trinas shutdown on n3", "n4 is offline"} {
-			if !strings.Contains(printed(err), want) {
+			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("the error lacks %q: %v", want, err)
 			}
 		}
-		if _, err := os.Stat(string(s.announcement)); err != nil {
+		if _, err := os.Stat(string(s.Announcement)); err != nil {
 			t.Errorf("the shutdown is not announced: %v", err)
 		}
-		deadline, _ := os.ReadFile(s.deadlineFile)
+		deadline, _ := os.ReadFile(s.DeadlineFile)
 		if !slices.Equal(result.Hosts, []string{"n2", "n1"}) || !slices.Equal(calls, []string{"daemon-reload", "poweroff"}) ||
 			!strings.Contains(string(deadline), "JobTimeoutSec=90\n") {
 			t.Errorf("%+v after %q, with\n%s", result, calls, deadline)

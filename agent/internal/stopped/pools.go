@@ -1,4 +1,4 @@
-package cli
+package stopped
 
 import (
 	"cmp"
@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"trinas/agent/internal/filesystem"
-	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/replica/disk"
 )
 
-// This file is the part of trinas wipe that deletes a node's named pools.
+// This file is the part of a wipe that deletes a node's named pools.
 
 const (
 	// wipePoolWait is how long a pool's disk may take for its first answer. A hard disk may have to spin up.
@@ -24,8 +23,8 @@ const (
 	wipedSuffix = ".wiped"
 )
 
-// wipedPool is a pool in the result of trinas wipe.
-type wipedPool struct {
+// Pool is a pool in the result of a wipe.
+type Pool struct {
 	Name  string `json:"name"`
 	Dir   string `json:"dir"`
 	Error string `json:"error,omitempty"` // why it is left
@@ -41,9 +40,9 @@ func poolsText(pools []replica.PoolPlace) (text string) {
 
 // wipePools deletes the pools' subdirectories. One that fails does not stop the wipe, because its disk may
 // be gone permanently.
-func wipePools(pools []replica.PoolPlace) (results []wipedPool) {
+func wipePools(pools []replica.PoolPlace) (results []Pool) {
 	for _, p := range pools {
-		result := wipedPool{Name: p.Name, Dir: filepath.Join(p.Path, p.Dir)}
+		result := Pool{Name: p.Name, Dir: filepath.Join(p.Path, p.Dir)}
 		if err := wipePool(p); err != nil {
 			result.Error = err.Error()
 		}
@@ -73,27 +72,9 @@ func wipePool(p replica.PoolPlace) error {
 }
 
 // keepPools returns the results for pools that may belong to another node than the wiped data.
-func keepPools(pools []replica.PoolPlace) (results []wipedPool) {
+func keepPools(pools []replica.PoolPlace) (results []Pool) {
 	for _, p := range pools {
-		results = append(results, wipedPool{p.Name, filepath.Join(p.Path, p.Dir), "only the state directory names it"})
+		results = append(results, Pool{p.Name, filepath.Join(p.Path, p.Dir), "only the state directory names it"})
 	}
 	return results
-}
-
-// printWiped says what was deleted, and warns of each pool that is left.
-func (f *wipeFlags) printWiped(what string, pools []wipedPool) error {
-	var warnings []string
-	for _, p := range pools {
-		if p.Error == "" {
-			what += fmt.Sprintf(", and pool %s in %s", p.Name, p.Dir)
-		} else {
-			warnings = append(warnings, fmt.Sprintf("pool %s was not deleted: %s; its disk may still hold guests' data: delete %s by hand, or erase that disk",
-				p.Name, p.Error, p.Dir))
-		}
-	}
-	result := map[string]any{"wiped": true, "data_dir": f.dataDir}
-	if len(pools) > 0 {
-		result["pools"] = pools
-	}
-	return f.printWarned(term.Say(result, "Deleted: %s.\n", what), warnings)
 }

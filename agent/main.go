@@ -5,7 +5,7 @@
 // This package holds only the entry point and the version, and must never hold any logic. The
 // commands are in internal/cli. The agent's start and stop are in internal/daemon.
 //
-// Floor 12.
+// Floor 15.
 package main
 
 import "trinas/agent/internal/cli"

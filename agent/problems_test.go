@@ -36,7 +36,7 @@ func TestProblemsHaveObjects(t *testing.T) {
 	for _, root := range []string{".", "../replica"} {
 		err := filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
 			// The command makes up the problems of an agent that does not answer. Nothing can mute those.
-			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || path == "internal/cli/health.go" {
+			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || path == "internal/cli/base/nodetext.go" {
 				return err
 			}
 			file, err := parser.ParseFile(files, path, nil, parser.SkipObjectResolution)

@@ -91,6 +91,16 @@ func Offer(socket, dir string, do func() error) error {
 	return do()
 }
 
+// OfferPool is Offer for the directory of a pool, which may have that pool's files already.
+func OfferPool(socket, dir string, do func() error) error {
+	if user, ok := grant.OwnerOf(socket); ok && dir != "" {
+		if err := user.GivePool(dir); err != nil {
+			return err
+		}
+	}
+	return Offer(socket, dir, do)
+}
+
 func withOffer(user grant.User, dir string, do func() error) error {
 	if dir == "" || setup.CheckPlace(dir) != nil {
 		return do()

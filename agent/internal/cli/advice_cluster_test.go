@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/cli/clitest"
 	"trinas/nfsgw/nfs3"
 	"trinas/replica"
 )
@@ -23,7 +24,7 @@ func adviseOnMembers(a *admin) {
 	p.follow("init")
 	p.ends()
 
-	n1.says("volume create vm --replicas 1", "is created")
+	n1.Says("volume create vm --replicas 1", "is created")
 	p = n1.problem("no-redundancy")
 	n2.join(p.follow("token"))
 	n3.join(p.follow("token"))
@@ -41,10 +42,10 @@ func adviseOnMembers(a *admin) {
 	n3.start()
 	p = n3.problem("node-removed")
 	wipe, _ := p.command("wipe")
-	wipe += " --config " + n3.proxmox + "/trinas.toml"
+	wipe += " --config " + n3.Proxmox + "/trinas.toml"
 	n3.whileStopped(func() error {
-		_, confirm, _ := strings.Cut(n3.says(wipe, "error: "), "to proceed, add ")
-		n3.says(wipe+" "+confirm, "Deleted")
+		_, confirm, _ := strings.Cut(n3.Says(wipe, "error: "), "to proceed, add ")
+		n3.Says(wipe+" "+confirm, "Deleted")
 		return nil
 	})
 	n3.join(p.follow("token"))
@@ -63,18 +64,18 @@ func (n *adviceNode) objectWith(content []byte) string {
 			return object
 		}
 	}
-	n.t.Fatalf("none of %q has that content", objects)
+	n.T.Fatalf("none of %q has that content", objects)
 	return ""
 }
 
 func adviseOnDisks(a *admin) {
 	site := map[string]*adviceNode{}
 	n1, n2, n3 := a.newNode(site, "n1"), a.newNode(site, "n2"), a.newNode(site, "n3")
-	n2.join(n1.says("init", ""))
-	n3.join(n1.says("token", ""))
-	n1.says("volume create vm", "is created")
+	n2.join(n1.Says("init", ""))
+	n3.join(n1.Says("token", ""))
+	n1.Says("volume create vm", "is created")
 	image := agenttest.ImagePath(100, 0)
-	writeFiles(a.t, n1.Agent, map[string]sparseFile{image: {uint64(len(adviceImage)), adviceImage}})
+	clitest.WriteFiles(a.t, n1.Agent, map[string]clitest.SparseFile{image: clitest.Dense(adviceImage)})
 	n1.awaitOK()
 	adviseOnLostLog(a.t, n1, n2, n3)
 	adviseOnDamagedLog(a.t, n1, n3)
@@ -102,11 +103,11 @@ func adviseOnDisks(a *admin) {
 	n1.awaitOK()
 
 	a.must(flipByte(filepath.Join(n2.Config.DataDir, "node.json"), 100))
-	n1.says("verify vm", "error: exit status 2")
+	n1.Says("verify vm", "error: exit status 2")
 	p = n1.problem("file-damaged")
 	p.follow("verify")
 	p.ends()
-	n1.says("image export vm "+image+" -", string(adviceImage))
+	n1.Says("image export vm "+image+" -", string(adviceImage))
 }
 
 // adviseOnLostLog takes the log device of n3 away, which is linked in. The rebuild is refused while the
@@ -114,15 +115,15 @@ func adviseOnDisks(a *admin) {
 func adviseOnLostLog(t *testing.T, n1, n2, n3 *adviceNode) {
 	must, image := n1.admin.must, agenttest.ImagePath(100, 0)
 	log, device := filepath.Join(n3.Config.DataDir, replica.LogDir), filepath.Join(t.TempDir(), "device")
-	n1.says("volume primary vm n1", "")
-	n1.says("verify vm", "All replicas are the same") // so all have applied the writes
+	n1.Says("volume primary vm n1", "")
+	n1.Says("verify vm", "All replicas are the same") // so all have applied the writes
 	must(flipByte(n2.objectWith(adviceImage), 5000))
-	n1.says("verify vm", "error: exit status 2")
+	n1.Says("verify vm", "error: exit status 2")
 	damaged := n1.problem("replica-damaged")
 
 	n3.whileStopped(func() error { return errors.Join(os.Rename(log, log+".old"), os.Mkdir(log, 0o700)) })
 	rebuild, on := n1.problem("node-diskless").command("node rebuild")
-	on.says(rebuild, "error: rebuild node n3: the rebuild would delete this node's copy of volume vm")
+	on.Says(rebuild, "error: rebuild node n3: the rebuild would delete this node's copy of volume vm")
 	n3.objectWith(adviceImage)
 	must(unix.Rename(log+".old", log))
 	n1.awaitHealth("the return of the log", func(l []replica.Problem) bool { return len(l) == 1 && l[0].Check == damaged.Check })
@@ -136,11 +137,11 @@ func adviseOnLostLog(t *testing.T, n1, n2, n3 *adviceNode) {
 	}
 	guest := n3.Mount(t, "vm")
 	disk := guest.CreateFile(t, agenttest.ImagePath(101, 0), 0)
-	n3.says("image activate vm "+agenttest.ImagePath(101, 0), "")
+	n3.Says("image activate vm "+agenttest.ImagePath(101, 0), "")
 	rebuild, on = p.command("node rebuild")
-	on.says(rebuild, "error: data_dir "+n3.Config.DataDir+": "+log+" is a symbolic link to "+device+", which does not exist")
+	on.Says(rebuild, "error: data_dir "+n3.Config.DataDir+": "+log+" is a symbolic link to "+device+", which does not exist")
 	must(os.Mkdir(device, 0o700))
-	on.says(rebuild, "uses its new disk")
+	on.Says(rebuild, "uses its new disk")
 	p.ends()
 	n1.awaitOK()
 	if _, _, err := n3.Mount(t, "vm").Write(t.Context(), disk, 0, []byte("still active"), nfs3.FileSync); err != nil {
@@ -149,8 +150,8 @@ func adviseOnLostLog(t *testing.T, n1, n2, n3 *adviceNode) {
 	if segments, _ := os.ReadDir(device); len(segments) == 0 {
 		t.Error("the new log is not on the log device")
 	}
-	n1.says("verify vm", "All replicas are the same")
-	n3.says("image export vm "+image+" -", string(adviceImage))
+	n1.Says("verify vm", "All replicas are the same")
+	n3.Says("image export vm "+image+" -", string(adviceImage))
 }
 
 // adviseOnDamagedLog cuts the log of n3 short. The advice must be the rebuild, which stops no guest.
@@ -169,16 +170,16 @@ func adviseOnDamagedLog(t *testing.T, n1, n3 *adviceNode) {
 	p.follow("node rebuild")
 	p.ends()
 	n1.awaitOK()
-	n3.says("image export vm "+agenttest.ImagePath(100, 0)+" -", string(adviceImage))
+	n3.Says("image export vm "+agenttest.ImagePath(100, 0)+" -", string(adviceImage))
 }
 
 func adviseOnSpace(a *admin) {
 	n := a.newNode(map[string]*adviceNode{}, "n1")
-	n.says("init", "")
-	n.says("volume create vm", "is created")
+	n.Says("init", "")
+	n.Says("volume create vm", "is created")
 	image := agenttest.ImagePath(100, 0)
-	writeFiles(a.t, n.Agent, map[string]sparseFile{image: {uint64(len(adviceImage)), adviceImage}})
-	n.says("image snapshot vm monday "+image, "")
+	clitest.WriteFiles(a.t, n.Agent, map[string]clitest.SparseFile{image: clitest.Dense(adviceImage)})
+	n.Says("image snapshot vm monday "+image, "")
 	adviseOnBadBlocks(n, image)
 
 	guest, mib := n.Mount(a.t, "vm"), bytes.Repeat([]byte{1}, 1<<20)
@@ -190,7 +191,7 @@ func adviseOnSpace(a *admin) {
 		}
 		return err
 	}
-	n.says("volume set vm --quota 16MiB", "")
+	n.Says("volume set vm --quota 16MiB", "")
 	for range 14 {
 		a.must(write())
 	}
@@ -211,7 +212,7 @@ func adviseOnSpace(a *admin) {
 
 // adviseOnBadBlocks damages an image that has the snapshot "monday", in a volume with one replica.
 func adviseOnBadBlocks(n *adviceNode, image string) {
-	t, first := n.t, adviceImage[:4096]
+	t, first := n.T, adviceImage[:4096]
 	overwrite := func(block []byte) {
 		guest := n.Mount(t, "vm")
 		file, err := guest.Mnt(t.Context(), "/vm/"+filepath.Dir(image))
@@ -222,27 +223,67 @@ func adviseOnBadBlocks(n *adviceNode, image string) {
 		n.admin.must(err)
 	}
 	damage := func(holds []byte) *advised {
-		n.says("verify vm", "All replicas are the same")
+		n.Says("verify vm", "All replicas are the same")
 		n.admin.must(flipByte(n.objectWith(holds), 0))
-		n.says("verify vm", "error: exit status 2")
+		n.Says("verify vm", "error: exit status 2")
 		return n.problem("bad-blocks")
 	}
 	newer := bytes.Repeat([]byte{2}, len(first))
 	overwrite(newer)
 	p := damage(newer)
 	p.follow("image clone", "NEW", "earlier.raw")
-	n.says("image export vm earlier.raw -", string(adviceImage))
+	n.Says("image export vm earlier.raw -", string(adviceImage))
 	overwrite(newer)
 	p.ends()
 
-	n.says("image delete-snapshot vm monday "+image, "")
+	n.Says("image delete-snapshot vm monday "+image, "")
 	p = damage(newer)
 	saved := filepath.Join(t.TempDir(), "saved.raw")
 	export, _ := p.command("image export", "FILE", saved)
-	n.says(export, "error: exit status 2") // which says that the export has left something out
+	n.Says(export, "error: exit status 2") // which says that the export has left something out
 	if got, err := os.ReadFile(saved); err != nil || !bytes.HasSuffix(got, adviceImage[len(first):]) {
 		t.Errorf("the export has %d bytes, and lacks the rest of the image (%v)", len(got), err)
 	}
 	overwrite(first)
 	p.ends()
+}
+
+// adviseOnSpareNode takes the replica off a node that has lost its disk, and off one that is down.
+func adviseOnSpareNode(a *admin) {
+	site := map[string]*adviceNode{}
+	n1, n2, n3, n4 := a.newNode(site, "n1"), a.newNode(site, "n2"), a.newNode(site, "n3"), a.newNode(site, "n4")
+	n2.join(n1.Says("init", ""))
+	n3.join(n1.Says("token", ""))
+	n1.Says("volume create vm", "is created")
+	image := agenttest.ImagePath(100, 0)
+	clitest.WriteFiles(a.t, n1.Agent, map[string]clitest.SparseFile{image: clitest.Dense(adviceImage)})
+	n4.join(n1.Says("token", ""))
+	n1.awaitOK()
+	n1.Says("volume rebalance --apply", "No move would")
+	evacuate := func(check string) *advised {
+		n1.awaitHealth("a spare node", func(l []replica.Problem) bool {
+			return len(l) == 1 && l[0].Check == check && strings.Contains(l[0].Next, "rebalance")
+		})
+		p := n1.problem(check)
+		if out := p.follow("volume rebalance"); !strings.Contains(out, "These moves are complete") {
+			a.t.Fatal(out)
+		}
+		p.follow("volume rebalance") // which has nothing left to do
+		return p
+	}
+
+	n3.whileStopped(func() error { return errors.Join(os.RemoveAll(n3.Config.DataDir), os.Mkdir(n3.Config.DataDir, 0o700)) })
+	p := evacuate("node-diskless")
+	p.follow("node rebuild")
+	p.ends()
+	n1.awaitOK()
+
+	a.must(n4.Stop())
+	p = evacuate("node-unreachable")
+	n1.Says("volume rebalance --from n2 --apply", "error: some replicas stay on n2")
+	n4.start()
+	p.ends()
+	n1.awaitOK()
+	n1.Says("verify vm", "All replicas are the same")
+	n3.Says("image export vm "+image+" -", string(adviceImage))
 }

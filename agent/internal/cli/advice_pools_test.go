@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/cli/clitest"
+	"trinas/agent/internal/cli/clustercmd"
 	"trinas/replica"
 )
 
@@ -20,36 +22,36 @@ func adviseOnPools(a *admin) {
 		return n
 	}
 	n1, n2, n3 := start("n1"), start("n2"), start("n3")
-	n2.join(n1.says("init", ""))
-	n3.join(n1.says("token", ""))
-	n1.says("volume create vm", "is created")
+	n2.join(n1.Says("init", ""))
+	n3.join(n1.Says("token", ""))
+	n1.Says("volume create vm", "is created")
 	image := agenttest.ImagePath(100, 0)
-	writeFiles(a.t, n1.Agent, map[string]sparseFile{image: {uint64(len(adviceImage)), adviceImage}})
-	n1.says("pool add hdd "+dirs[n1], "Node n1 has pool hdd")
-	n1.says("volume set vm --pool hdd", "error: volume vm cannot move to pool hdd: pool hdd is missing on n2 and n3")
-	n2.says("pool add hdd "+dirs[n2], "")
-	n3.says("pool add hdd "+dirs[n3], "")
+	clitest.WriteFiles(a.t, n1.Agent, map[string]clitest.SparseFile{image: clitest.Dense(adviceImage)})
+	n1.Says("pool add hdd "+dirs[n1], "Node n1 has pool hdd")
+	n1.Says("volume set vm --pool hdd", "error: volume vm cannot move to pool hdd: pool hdd is missing on n2 and n3")
+	n2.Says("pool add hdd "+dirs[n2], "")
+	n3.Says("pool add hdd "+dirs[n3], "")
 	n1.awaitOK()
 
 	a.t.Log("a move that fails")
-	obstacle := filepath.Join(poolSubdir(a.t, dirs[n1]), "rebuild") // where the copy is filled
+	obstacle := filepath.Join(clitest.PoolSubdir(a.t, dirs[n1]), "rebuild") // where the copy is filled
 	a.must(os.RemoveAll(obstacle))
 	a.must(os.WriteFile(obstacle, nil, 0o600))
-	n2.says("volume set vm --pool hdd", "error: the replica of vm on n1 cannot move to pool hdd")
+	n2.Says("volume set vm --pool hdd", "error: the replica of vm on n1 cannot move to pool hdd")
 	p := n2.problem("pool-move-failed")
 	if out := p.follow("volume set"); !strings.Contains(out, "All replicas of vm are in pool default") {
 		a.t.Errorf("the cancellation says %q", out)
 	}
 	p.ends()
 	a.must(os.Remove(obstacle))
-	n2.says("volume set vm --pool hdd", "All replicas of vm are in pool hdd")
-	n1.comesToSay("events", "The replica of volume vm on n3 moved from pool default to pool hdd")
+	n2.Says("volume set vm --pool hdd", "All replicas of vm are in pool hdd")
+	n1.ComesToSay("events", "The replica of volume vm on n3 moved from pool default to pool hdd")
 
 	a.t.Log("a lost disk")
-	a.must(os.Rename(poolSubdir(a.t, dirs[n3]), filepath.Join(agenttest.PoolDir(a.t), "unmounted")))
+	a.must(os.Rename(clitest.PoolSubdir(a.t, dirs[n3]), filepath.Join(agenttest.PoolDir(a.t), "unmounted")))
 	p = n1.problem("pool-failed")
-	n1.says("pool list", "Pool hdd on n3 is unavailable")
-	n3.says("image export vm "+image+" -", string(adviceImage))
+	n1.Says("pool list", "Pool hdd on n3 is unavailable")
+	n3.Says("image export vm "+image+" -", string(adviceImage))
 	if left, err := os.ReadDir(dirs[n3]); err != nil || len(left) > 0 {
 		a.t.Errorf("the empty mount point has %v (%v)", left, err)
 	}
@@ -60,22 +62,22 @@ func adviseOnPools(a *admin) {
 	}
 	p.ends()
 	n1.awaitOK()
-	n1.says("verify vm", "All replicas are the same")
+	n1.Says("verify vm", "All replicas are the same")
 
 	a.t.Log("a replaced node")
 	a.must(n3.Stop())
 	n4 := start("n4")
-	n4.join(n1.says("node replace n3", ""))
+	n4.join(n1.Says("node replace n3", ""))
 	p = n1.problem("pool-missing")
 	p.follow("pool add", "DIRECTORY", dirs[n3])
 	p.ends()
 	n1.awaitOK()
-	n1.says("verify vm", "All replicas are the same")
+	n1.Says("verify vm", "All replicas are the same")
 
 	a.must(n2.Stop())
-	n1.comesToSay("pool list", "The pools of n2 are unknown")
-	var listing poolListing
-	a.must(json.Unmarshal([]byte(n1.says("pool list --json", "")), &listing))
+	n1.ComesToSay("pool list", "The pools of n2 are unknown")
+	var listing clustercmd.PoolListing
+	a.must(json.Unmarshal([]byte(n1.Says("pool list --json", "")), &listing))
 	var got []string
 	for _, p := range listing.Pools {
 		got = append(got, p.Name+"@"+p.Node+":"+strings.Join(p.Volumes, ","))

@@ -18,6 +18,8 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/cli/clitest"
+	"trinas/agent/internal/cli/monitorcmd"
 	"trinas/replica"
 	"trinas/test/need"
 )
@@ -75,7 +77,7 @@ func (a *admin) must(err error) {
 
 // adviceNode is an agent that can be restarted.
 type adviceNode struct {
-	*mirrorSite
+	*clitest.Site
 	admin   *admin
 	cluster map[string]*adviceNode
 }
@@ -88,62 +90,62 @@ func (a *admin) newNode(site map[string]*adviceNode, name string) *adviceNode {
 }
 
 func (a *admin) newNodeWith(site map[string]*adviceNode, name string, c config.Config) *adviceNode {
-	n := &adviceNode{&mirrorSite{t: a.t, proxmox: a.t.TempDir()}, a, site}
-	c.Node.Name, c.StateDir, c.Log.StuckAfter = name, filepath.Join(n.proxmox, "state"), config.Duration(2*time.Second)
+	n := &adviceNode{&clitest.Site{T: a.t, Proxmox: a.t.TempDir()}, a, site}
+	c.Node.Name, c.StateDir, c.Log.StuckAfter = name, filepath.Join(n.Proxmox, "state"), config.Duration(2*time.Second)
 	n.Config, site[name] = c, n
-	n.file("trinas.toml", fmt.Sprintf("data_dir = '%s'\nstate_dir = '%s'\n", c.DataDir, c.StateDir))
+	n.File("trinas.toml", fmt.Sprintf("data_dir = '%s'\nstate_dir = '%s'\n", c.DataDir, c.StateDir))
 	n.start()
 	return n
 }
 
 // adopt makes a running site of one node available to the admin.
-func (a *admin) adopt(s *mirrorSite) *adviceNode {
+func (a *admin) adopt(s *clitest.Site) *adviceNode {
 	n := &adviceNode{s, a, map[string]*adviceNode{}}
 	n.cluster[s.Config.Node.Name] = n
 	return n
 }
 
 func (n *adviceNode) start() {
-	n.t.Helper()
-	n.Client, n.Stop = agenttest.Start(n.t, n.Config, func(ctx context.Context, c config.Config) error {
-		err := runAgent()(ctx, c)
+	n.T.Helper()
+	n.Client, n.Stop = agenttest.Start(n.T, n.Config, func(ctx context.Context, c config.Config) error {
+		err := clitest.RunAgent()(ctx, c)
 		if errors.As(err, new(*replica.RemovedError)) && ctx.Err() == nil {
-			err = runAgent()(ctx, c) // as systemd does
+			err = clitest.RunAgent()(ctx, c) // as systemd does
 		}
 		return err
 	})
-	agenttest.WaitFor(n.t, n.Client, "a start", func(st control.Status) bool {
+	agenttest.WaitFor(n.T, n.Client, "a start", func(st control.Status) bool {
 		return st.Agent.State == control.Running || st.Agent.State == control.Waiting || st.Agent.Removed != ""
 	})
 }
 
 // whileStopped calls change between a stop and a start of the agent.
 func (n *adviceNode) whileStopped(change func() error) {
-	n.t.Helper()
+	n.T.Helper()
 	n.admin.must(errors.Join(n.Stop(), change()))
 	n.start()
 }
 
 // join runs the join command in the output of another command.
 func (n *adviceNode) join(out string) {
-	n.t.Helper()
-	n.says(regexp.MustCompile(`join \S+ --token .*`).FindString(out), "")
+	n.T.Helper()
+	n.Says(regexp.MustCompile(`join \S+ --token .*`).FindString(out), "")
 }
 
 // awaitHealth returns the problems that trinas health prints, once wanted accepts them.
 func (n *adviceNode) awaitHealth(what string, wanted func([]replica.Problem) bool) []replica.Problem {
-	n.t.Helper()
-	ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Minute)
+	n.T.Helper()
+	ctx, cancel := context.WithTimeout(n.T.Context(), 2*time.Minute)
 	defer cancel()
 	for ; ; time.Sleep(50 * time.Millisecond) {
 		var h replica.ClusterHealth
-		out, _ := runCLI(n.t, "health", "--json", "--socket", n.Config.Control.Socket) // the error is the verdict
+		out, _ := clitest.Run(n.T, "health", "--json", "--socket", n.Config.Control.Socket) // the error is the verdict
 		n.admin.must(json.Unmarshal([]byte(out), &h))
 		if !slices.ContainsFunc(h.Problems, isCheck("agent-down")) && wanted(h.Problems) {
 			return h.Problems
 		}
 		if ctx.Err() != nil {
-			n.t.Fatalf("%s does not report %s:\n%s", n.Config.Node.Name, what, healthReport(h))
+			n.T.Fatalf("%s does not report %s:\n%s", n.Config.Node.Name, what, monitorcmd.HealthReport(h))
 		}
 	}
 }
@@ -153,7 +155,7 @@ func isCheck(check string) func(replica.Problem) bool {
 }
 
 func (n *adviceNode) awaitOK() {
-	n.t.Helper()
+	n.T.Helper()
 	n.awaitHealth("OK", func(l []replica.Problem) bool { return len(l) == 0 })
 }
 
@@ -166,10 +168,10 @@ type advised struct {
 
 // problem waits until trinas health on this node reports a problem.
 func (n *adviceNode) problem(check string) *advised {
-	n.t.Helper()
+	n.T.Helper()
 	l := n.awaitHealth(check, func(l []replica.Problem) bool { return slices.ContainsFunc(l, isCheck(check)) })
 	p := l[slices.IndexFunc(l, isCheck(check))]
-	n.t.Logf("%s: %s\nnext: %s", check, p.Text, p.Next)
+	n.T.Logf("%s: %s\nnext: %s", check, p.Text, p.Next)
 	return &advised{Problem: p, on: n}
 }
 
@@ -179,10 +181,10 @@ var afterCommand = regexp.MustCompile(`(?: prints)? on (n\d)\b|[,;)]| (after|bef
 // command returns the advice's command that begins with these words, and the node to run it on. fill has
 // pairs of a placeholder and its value.
 func (p *advised) command(words string, fill ...string) (line string, on *adviceNode) {
-	p.on.t.Helper()
+	p.on.T.Helper()
 	_, rest, found := strings.Cut(p.Next, "trinas "+words)
 	if !found {
-		p.on.t.Fatalf("the advice for %s lacks trinas %s: %s", p.Check, words, p.Next)
+		p.on.T.Fatalf("the advice for %s lacks trinas %s: %s", p.Check, words, p.Next)
 	}
 	end, on := afterCommand.FindStringSubmatchIndex(rest), p.on
 	if end[2] >= 0 {
@@ -194,14 +196,14 @@ func (p *advised) command(words string, fill ...string) (line string, on *advice
 
 // follow runs that command, which must succeed, and returns its output.
 func (p *advised) follow(words string, fill ...string) string {
-	p.on.t.Helper()
+	p.on.T.Helper()
 	line, on := p.command(words, fill...)
-	return on.says(line, "")
+	return on.Says(line, "")
 }
 
 // ends waits until the problem is gone.
 func (p *advised) ends() {
-	p.on.t.Helper()
+	p.on.T.Helper()
 	p.on.awaitHealth("the end of "+p.Check, func(l []replica.Problem) bool { return !slices.ContainsFunc(l, isCheck(p.Check)) })
 	if p.followed {
 		p.on.admin.ended[p.Check] = true

@@ -15,6 +15,9 @@ import (
 
 	"trinas/agent/check"
 	"trinas/agent/control"
+	"trinas/agent/internal/cli/base"
+	"trinas/agent/internal/cli/clitest"
+	"trinas/agent/internal/cli/monitorcmd"
 	"trinas/agent/internal/term"
 	"trinas/replica"
 	"trinas/test/need"
@@ -49,7 +52,7 @@ func onTerminal(t *testing.T, write func(terminal io.Writer)) string {
 func TestColour_Commands(t *testing.T) {
 	volumes := []replica.VolumeStatus{{Name: "vms" + forged, Primary: "n1", Replicas: []replica.ReplicaStatus{
 		{Node: "n1", State: replica.UpToDate}, {Node: "n2", State: replica.Outdated}, {Node: "n3", State: replica.Failed}}}}
-	socket := standIn(t, func(w http.ResponseWriter, r *http.Request) {
+	socket := clitest.StandIn(t, func(w http.ResponseWriter, r *http.Request) {
 		var answer any = volumes
 		if r.URL.Path == "/v1/status" {
 			answer = control.Status{Status: &replica.Status{Volumes: volumes, Health: replica.ClusterHealth{Verdict: replica.Warning,
@@ -70,9 +73,9 @@ func TestColour_Commands(t *testing.T) {
 		t.Setenv("NO_COLOR", tt.noColor)
 		t.Setenv("TERM", tt.term)
 		args := append(strings.Fields(tt.line), "--socket", socket)
-		piped, _ := runCLI(t, args...) // the exit status tells the verdict
+		piped, _ := clitest.Run(t, args...) // the exit status tells the verdict
 		got := onTerminal(t, func(terminal io.Writer) {
-			cmd := New(testVersion, terminal, io.Discard)
+			cmd := clitest.NewTree(terminal, io.Discard)
 			cmd.SetArgs(args)
 			_ = cmd.ExecuteContext(t.Context())
 		})
@@ -92,8 +95,8 @@ func TestColour_Levels(t *testing.T) {
 	event := control.Event{Nodes: []string{"n1", "n2"}}
 	event.Level, event.Text = "error", "error  x"
 	for path, lines := range map[string]string{
-		"trinas check":  findingsText([]check.Finding{{Check: "disk", Level: check.Error, Text: "error  ok  x"}}),
-		"trinas events": eventsText([]control.Event{event}),
+		"trinas check":  base.FindingsText([]check.Finding{{Check: "disk", Level: check.Error, Text: "error  ok  x"}}),
+		"trinas events": monitorcmd.EventsText([]control.Event{event}),
 	} {
 		if got := term.Colourize(lines, highlightsOf(path)); got != strings.Replace(lines, "error", term.Red+"error"+term.NoColour, 1) {
 			t.Errorf("%s: %q", path, got)

@@ -1,40 +1,31 @@
 package cli
 
 import (
-	"errors"
-	"fmt"
 	"io"
 	"runtime"
-	"strings"
 	"sync"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
 	"trinas/agent/control"
+	"trinas/agent/internal/cli/base"
+	"trinas/agent/internal/cli/clustercmd"
+	"trinas/agent/internal/cli/hostcmd"
+	"trinas/agent/internal/cli/imagecmd"
+	"trinas/agent/internal/cli/monitorcmd"
+	"trinas/agent/internal/cli/protectcmd"
 	"trinas/agent/internal/term"
-	"trinas/replica/text"
 )
 
-// cli is what all commands share.
-type cli struct {
-	version     string
-	out, errOut *term.Screen
-	socket      string
-	json        bool
-
-	// client returns the agent that --socket names. It is closed when the command ends.
-	client func() *control.Client
-	// collect takes the results that print gets, while a command runs for several volumes.
-	collect func(term.Result)
-}
+// cli has what concerns all commands, and those that belong to no group.
+type cli struct{ *base.Env }
 
 // New builds the command tree. Commands print results to out, and warnings and progress to errOut.
 // They report version as the version of this program.
 func New(version string, out, errOut io.Writer) *cobra.Command {
-	c := &cli{version: version, out: term.NewScreen(out), errOut: term.NewErrorScreen(errOut)}
-	c.client = sync.OnceValue(func() *control.Client { return control.NewClient(c.socket) })
+	c := &cli{&base.Env{Version: version, Out: term.NewScreen(out), ErrOut: term.NewErrorScreen(errOut)}}
+	c.Client = sync.OnceValue(func() *control.Client { return control.NewClient(c.Socket) })
 	var showVersion bool
 	root := &cobra.Command{
 		Use:   "trinas",
@@ -61,10 +52,10 @@ uses. The JSON then has one result for each volume, as it has for "trinas image 
 			return cmd.Help()
 		},
 	}
-	root.SetOut(c.out)
-	root.SetErr(c.errOut)
-	root.PersistentFlags().StringVar(&c.socket, "socket", config.Socket, "control `socket` of the agent to ask")
-	root.PersistentFlags().BoolVar(&c.json, "json", false, "print JSON")
+	root.SetOut(c.Out)
+	root.SetErr(c.ErrOut)
+	root.PersistentFlags().StringVar(&c.Socket, "socket", config.Socket, "control `socket` of the agent to ask")
+	root.PersistentFlags().BoolVar(&c.JSON, "json", false, "print JSON")
 	root.Flags().BoolVarP(&showVersion, "version", "V", false, "print the version of this program")
 	c.addCommands(root)
 	c.applyConventions(root)
@@ -81,42 +72,30 @@ func (c *cli) addCommands(root *cobra.Command) {
 		}
 		root.AddCommand(commands...)
 	}
+	cluster, host, images := &clustercmd.Commands{Env: c.Env}, &hostcmd.Commands{Env: c.Env}, &imagecmd.Commands{Env: c.Env}
+	protection, monitoring := &protectcmd.Commands{Env: c.Env}, &monitorcmd.Commands{Env: c.Env}
+	node := cluster.NodeCommand(host.NodePrepareDowngrade(), host.NodeMoveData(), host.NodeResume())
 	group("setup", "Set up the cluster:",
-		c.prepareCommand(), c.initCommand(), c.joinCommand(), c.tokenCommand(), c.nodeCommand(), c.poolCommand(),
-		c.keysCommand(), c.checkCommand(), c.haCommand(), c.shutdownCommand(), c.agentCommand())
+		host.PrepareCommand(), cluster.InitCommand(), cluster.JoinCommand(), cluster.TokenCommand(), node, cluster.PoolCommand(),
+		cluster.KeysCommand(), host.CheckCommand(), cluster.HACommand(), host.ShutdownCommand(), host.AgentCommand())
 	group("volumes", "Manage volumes and their files:",
-		c.volumeCommand(), c.imageCommand(), c.lsCommand(), c.dfCommand())
+		cluster.VolumeCommand(), images.ImageCommand(), images.LsCommand(cluster.VolumeList()), monitoring.DFCommand())
 	group("protect", "Protect and restore guests:",
-		c.trashCommand(), c.protectCommand(), c.pointsCommand(), c.restoreCommand(), c.mirrorCommand())
+		protection.TrashCommand(), protection.ProtectCommand(), protection.PointsCommand(), protection.RestoreCommand(), protection.MirrorCommand())
 	group("monitor", "Monitor and measure:",
-		c.statusCommand(), c.healthCommand(), c.eventsCommand(), c.loadCommand(), c.topCommand(), c.webCommand(),
-		c.alertCommand(), c.benchCommand(), c.drillCommand())
+		monitoring.StatusCommand(), monitoring.HealthCommand(), monitoring.EventsCommand(), monitoring.LoadCommand(), monitoring.TopCommand(),
+		monitoring.WebCommand(), host.AlertCommand(), monitoring.BenchCommand(), monitoring.DrillCommand())
 	group("repair", "Repair:",
-		c.verifyCommand(), c.rescueCommand(), c.wipeCommand(), c.reportCommand())
+		cluster.VerifyCommand(), host.RescueCommand(), host.WipeCommand(), c.reportCommand())
 	group("program", "About this program:",
 		c.versionCommand())
 	root.SetHelpCommandGroupID("program")
 	root.SetCompletionCommandGroupID("program")
 
 	// These are hidden. The units and the package's scripts run them.
-	root.AddCommand(c.doorCommand(), c.dataCommand(), c.mayRestartCommand(), c.mountedCommand(), loopCommand(), c.restoreHACommand())
-	root.AddCommand(c.awaitStorageCommand(), c.awaitArmingCommand(), c.announceShutdownCommand(), c.awaitGuestsCommand(), c.awaitHAMasterCommand(), c.kernelSettingsCommand())
-}
-
-// help is what a command does that only has others under it; its Args refuse unknown ones.
-func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
-
-// print writes a result as JSON if --json was given, and otherwise as text.
-func (c *cli) print(what term.Result) error {
-	if c.collect != nil {
-		c.collect(what)
-		return nil
-	}
-	if c.json {
-		return c.out.JSON(what.Value, true)
-	}
-	_, err := io.WriteString(c.out, what.Text())
-	return err
+	root.AddCommand(host.DoorCommand(), host.DataCommand(), host.MayRestartCommand(), host.MountedCommand(), hostcmd.LoopCommand(),
+		host.RestoreHACommand(), host.AwaitStorageCommand(), host.AwaitArmingCommand(), host.AnnounceShutdownCommand(),
+		host.AwaitGuestsCommand(), host.AwaitHAMasterCommand(), host.KernelSettingsCommand())
 }
 
 func (c *cli) versionCommand() *cobra.Command {
@@ -130,24 +109,6 @@ func (c *cli) versionCommand() *cobra.Command {
 }
 
 func (c *cli) printVersion() error {
-	v := c.version
-	return c.print(term.Say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))
-}
-
-// timeText is how commands print a moment.
-func timeText(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05") }
-
-// confirm returns nil if --yes was given, or if the user agrees to what would happen.
-func (c *cli) confirm(cmd *cobra.Command, yes bool, consequence string) error {
-	if yes {
-		return nil
-	}
-	typed, asked := term.Ask(cmd.InOrStdin(), c.errOut, text.Line(consequence)+". Continue? [y/N] ")
-	switch {
-	case !asked:
-		return fmt.Errorf("%s: add --yes to proceed", consequence)
-	case !strings.EqualFold(typed, "y") && !strings.EqualFold(typed, "yes"):
-		return errors.New("nothing was changed: answer y, or add --yes")
-	}
-	return nil
+	v := c.Version
+	return c.Print(term.Say(map[string]string{"version": v, "go": runtime.Version()}, "trinas %s (%s)\n", v, runtime.Version()))
 }

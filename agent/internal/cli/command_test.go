@@ -8,30 +8,19 @@ import (
 	"testing"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/cli/clitest"
 )
-
-const testVersion = "0.0.0-test"
-
-// runCLI runs the command line as a user would.
-func runCLI(t *testing.T, args ...string) (out string, err error) {
-	t.Helper()
-	var b bytes.Buffer
-	cmd := New(testVersion, &b, io.Discard)
-	cmd.SetArgs(args)
-	err = cmd.ExecuteContext(t.Context())
-	return b.String(), err
-}
 
 // Goal: commands print what they promise, and refuse in one line.
 func TestCommand(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "none.sock")
-	if out, err := runCLI(t, "agent", "--example"); err != nil || out != string(config.Example()) {
+	if out, err := clitest.Run(t, "agent", "--example"); err != nil || out != string(config.Example()) {
 		t.Errorf("example: %v", err)
 	}
-	if out, err := runCLI(t, "version", "--json"); err != nil || !strings.Contains(out, `"version"`) {
+	if out, err := clitest.Run(t, "version", "--json"); err != nil || !strings.Contains(out, `"version"`) {
 		t.Errorf("version: %q, %v", out, err)
 	}
-	if out, err := runCLI(t, "completion", "bash"); err != nil || !strings.Contains(out, "__start_trinas") {
+	if out, err := clitest.Run(t, "completion", "bash"); err != nil || !strings.Contains(out, "__start_trinas") {
 		t.Errorf("completion: %v", err)
 	}
 	refused := []struct {
@@ -52,7 +41,7 @@ func TestCommand(t *testing.T) {
 		{[]string{"rescue", "list", "--uncommitted", "--without-log", "/x"}, "uncommitted"},
 	}
 	for _, tt := range refused {
-		_, err := runCLI(t, tt.args...)
+		_, err := clitest.Run(t, tt.args...)
 		if err == nil || !strings.Contains(err.Error(), tt.say) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%v: %v, want one line with %q", tt.args, err, tt.say)
 		}
@@ -62,7 +51,7 @@ func TestCommand(t *testing.T) {
 // Goal: trinas --help lists every visible command under the title of a task, including those that cobra adds.
 func TestCommand_HelpGroups(t *testing.T) {
 	var help bytes.Buffer
-	root := New(testVersion, &help, io.Discard)
+	root := clitest.NewTree(&help, io.Discard)
 	root.SetArgs([]string{"--help"})
 	if err := root.ExecuteContext(t.Context()); err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"trinas/agent/internal/protect"
+	"trinas/agent/internal/cli/base"
 	"trinas/agent/internal/term"
 )
 
@@ -27,14 +27,14 @@ func (c *cli) applyConventions(cmd *cobra.Command) {
 	cmd.Args = explainArgs(cmd.Args)
 	cmd.SetFlagErrorFunc(explainFlag)
 	for _, flags := range []*pflag.FlagSet{cmd.Flags(), cmd.PersistentFlags()} {
-		flags.VisitAll(acceptDays)
-		flags.VisitAll(refuseRepetition)
+		flags.VisitAll(base.AcceptDays)
+		flags.VisitAll(base.RefuseRepetition)
 	}
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			defer c.client().Close()
-			if !c.json {
-				c.out.Highlights = highlightsOf(shownPath(cmd))
+			defer c.Client().Close()
+			if !c.JSON {
+				c.Out.Highlights = highlightsOf(shownPath(cmd))
 			}
 			return c.suggestName(cmd, c.runOnVolumes(cmd, args, run))
 		}
@@ -103,20 +103,13 @@ func subcommand(parent *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// oneVolumeAtATime is the annotation of a command whose RunE needs a volume, even if its Args allow none.
-// It then runs for each volume.
-const oneVolumeAtATime = "one-volume-at-a-time"
-
-// isGuest reports whether the arguments are only a guest's number.
-func isGuest(args []string) bool { return len(args) == 1 && protect.CheckGuest(args[0], false) == nil }
-
 // runOnVolumes runs a command once, or once for each volume that its arguments stand for.
 func (c *cli) runOnVolumes(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
-	takesGuest := strings.Contains(cmd.Use, "VOLUME|GUEST") && isGuest(args)
-	if !takesGuest && (len(args) > 0 || cmd.Annotations[oneVolumeAtATime] == "") {
+	takesGuest := strings.Contains(cmd.Use, "VOLUME|GUEST") && base.IsGuest(args)
+	if !takesGuest && (len(args) > 0 || cmd.Annotations[base.OneVolumeAtATime] == "") {
 		return run(cmd, args)
 	}
-	all, err := c.client().Volumes(cmd.Context())
+	all, err := c.Client().Volumes(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -145,7 +138,7 @@ func (c *cli) runOnVolumes(cmd *cobra.Command, args []string, run func(*cobra.Co
 // volumesOfGuest returns the volumes that have disks of a guest, and, if removed is set, its trash or the points
 // that it has left. A volume may occur twice.
 func (c *cli) volumesOfGuest(ctx context.Context, guest string, removed bool) (volumes []string, err error) {
-	protection, err := c.client().Protection(ctx, "", guest, false)
+	protection, err := c.Client().Protection(ctx, "", guest, false)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +153,7 @@ func (c *cli) volumesOfGuest(ctx context.Context, guest string, removed bool) (v
 		}
 	}
 	if removed {
-		trash, err := c.client().Trash(ctx, "")
+		trash, err := c.Client().Trash(ctx, "")
 		if err != nil {
 			return nil, err
 		}
@@ -182,21 +175,21 @@ func (c *cli) runForEach(volumes []string, run func(volume string) error) error 
 	values, texts := map[string]any{}, []string(nil)
 	var failure, status error
 	for _, volume := range volumes {
-		c.collect = func(r term.Result) {
+		c.Collect = func(r term.Result) {
 			if values[volume] = r.Value; len(volumes) == 1 {
 				texts = append(texts, r.Text())
 			} else {
 				texts = append(texts, "Volume "+volume+":\n"+r.Text())
 			}
 		}
-		if err := run(volume); errors.As(err, new(exitStatus)) {
+		if err := run(volume); errors.As(err, new(base.ExitStatus)) {
 			status = err
 		} else if err != nil {
 			failure = errors.Join(failure, fmt.Errorf("volume %s: %w", volume, err))
 		}
 	}
-	if c.collect = nil; len(volumes) == 0 {
-		texts = []string{noVolumes}
+	if c.Collect = nil; len(volumes) == 0 {
+		texts = []string{base.NoVolumes}
 	}
-	return cmp.Or(c.print(term.Result{Value: values, Text: func() string { return strings.Join(texts, "\n") }}), failure, status)
+	return cmp.Or(c.Print(term.Result{Value: values, Text: func() string { return strings.Join(texts, "\n") }}), failure, status)
 }

@@ -17,7 +17,8 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
-	"trinas/agent/internal/term"
+	"trinas/agent/internal/cli/base"
+	"trinas/agent/internal/cli/clitest"
 	"trinas/test/need"
 )
 
@@ -27,7 +28,7 @@ func untilSaid(t *testing.T, want string, args ...string) {
 	ctx, interrupt := context.WithTimeout(t.Context(), time.Minute)
 	defer interrupt()
 	said := &watchedText{want: want, found: interrupt}
-	cmd := New(testVersion, io.Discard, said)
+	cmd := clitest.NewTree(io.Discard, said)
 	cmd.SetArgs(args)
 	if err := cmd.ExecuteContext(ctx); !strings.Contains(said.text, want) {
 		t.Errorf("trinas %s: %v, and %q lacks %q", strings.Join(args, " "), err, said.text, want)
@@ -50,13 +51,13 @@ func (w *watchedText) Write(p []byte) (int, error) {
 // mistyped names get suggestions; and a verification says why it waits.
 func TestCommand_Conventions(t *testing.T) {
 	need.LongRun(t) // three agents
-	agents := agenttest.StartCluster(t, 3, runAgent())
+	agents := agenttest.StartCluster(t, 3, clitest.RunAgent())
 	on := func(node int, line string) []string {
 		return append(strings.Fields(line), "--socket", agents[node].Config.Control.Socket)
 	}
 	for i, line := range []string{"volume create old", "volume allow old 192.0.2.0/24", "volume deny old 192.0.2.0/24",
 		"volume rm old --yes", "volume create vms"} {
-		if _, err := runCLI(t, on(i%3, line)...); err != nil {
+		if _, err := clitest.Run(t, on(i%3, line)...); err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
 	}
@@ -64,7 +65,7 @@ func TestCommand_Conventions(t *testing.T) {
 		"volume show vsm": `did you mean "vms"?`, "image ls VMS": `did you mean "vms"?`, "node rm nn2": `did you mean "n2"?`,
 		"volume rm other --yes": "(see trinas volume list)", "volume deny vms 192.0.2.1": "that it has", "volume create vms": "volume list",
 	} {
-		if _, err := runCLI(t, on(0, line)...); err == nil || !strings.HasSuffix(err.Error(), want) {
+		if _, err := clitest.Run(t, on(0, line)...); err == nil || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", line, err, want)
 		}
 	}
@@ -72,9 +73,9 @@ func TestCommand_Conventions(t *testing.T) {
 	if err := agents[0].Stop(); err != nil {
 		t.Fatal(err)
 	}
-	agents[0].Client, agents[0].Stop = startAgent(t, agents[0].Config)
+	agents[0].Client, agents[0].Stop = clitest.StartAgent(t, agents[0].Config)
 	agenttest.WaitFor(t, agents[0].Client, "the volume", func(st control.Status) bool {
-		return st.Status != nil && len(st.Volumes) == 1 && st.Volumes[0].Primary != "" && absentReplicas(st.Volumes[0]) == ""
+		return st.Status != nil && len(st.Volumes) == 1 && st.Volumes[0].Primary != "" && base.AbsentReplicas(st.Volumes[0]) == ""
 	})
 	var all control.Events
 	agenttest.WaitFor(t, agents[0].Client, "all nodes' events", func(st control.Status) bool {
@@ -101,34 +102,6 @@ func TestCommand_Conventions(t *testing.T) {
 	untilSaid(t, "waits: the volume has no primary", on(0, "verify vms")...)
 }
 
-// Goal: a line of progress that is held back in a pipe is printed once its time has come.
-func TestProgress_HeldBack(t *testing.T) {
-	var out strings.Builder
-	p := newProgress(term.NewScreen(&out), false)
-	p.say("one")
-	p.say("two")
-	p.said = p.said.Add(-progressInterval)
-	p.say("two")
-	if out.String() != "one\ntwo\n" {
-		t.Errorf("%q", out.String())
-	}
-}
-
-// Goal: an implausible value is an event at the start, and a warning of trinas check.
-func TestCommand_ImplausibleValue(t *testing.T) {
-	c := agenttest.Config(t)
-	c.Resync.Rate = 100
-	client, _ := startAgent(t, c)
-	agenttest.WaitFor(t, client, "waiting", agenttest.InState(control.Waiting))
-	const want = "resync.rate is 100 bytes per second"
-	if out, err := runCLI(t, "events", "--socket", c.Control.Socket); err != nil || !strings.Contains(out, "config-implausible  "+want) {
-		t.Errorf("events: %v\n%s", err, out)
-	}
-	if r := runCheck(t, c, "[resync]\nrate = 100\n"); !r.has("configuration", "warning", want) || r.has("limits", "ok", "resync.rate") {
-		t.Errorf("check: %+v", r)
-	}
-}
-
 // Goal: in every command, a flag that is repeated adds up or is refused.
 func TestConventions_RepeatedFlags(t *testing.T) {
 	values := map[string][2]string{"bool": {"true", "false"}, "duration": {"1s", "2s"}, "stringToString": {"a=1", "b=2"}}
@@ -149,8 +122,8 @@ func TestConventions_RepeatedFlags(t *testing.T) {
 			check(sub)
 		}
 	}
-	check(New(testVersion, io.Discard, io.Discard))
-	if _, err := runCLI(t, "protect", "vms", "--guest", "100", "--guest", "101"); err == nil || !strings.Contains(err.Error(), "--guest: it is given twice") {
+	check(clitest.NewTree(io.Discard, io.Discard))
+	if _, err := clitest.Run(t, "protect", "vms", "--guest", "100", "--guest", "101"); err == nil || !strings.Contains(err.Error(), "--guest: it is given twice") {
 		t.Error(err)
 	}
 }
@@ -160,7 +133,7 @@ func TestConventions_EmptyValues(t *testing.T) {
 	var check func(cmd *cobra.Command)
 	check = func(cmd *cobra.Command) {
 		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
-			fresh, _, _ := New(testVersion, io.Discard, io.Discard).Find(strings.Fields(cmd.CommandPath())[1:])
+			fresh, _, _ := clitest.NewTree(io.Discard, io.Discard).Find(strings.Fields(cmd.CommandPath())[1:])
 			if cmd.Name() != "agent" && cmp.Or(fresh.ParseFlags([]string{"--" + f.Name + "="}), refuseEmpty(fresh, nil)) == nil {
 				t.Errorf("%s accepts an empty --%s", cmd.CommandPath(), f.Name)
 			}
@@ -169,13 +142,13 @@ func TestConventions_EmptyValues(t *testing.T) {
 			check(sub)
 		}
 	}
-	check(New(testVersion, io.Discard, io.Discard))
+	check(clitest.NewTree(io.Discard, io.Discard))
 	for want, args := range map[string][]string{
 		"--at is empty":       {"image", "export", "vms", "images/100/a.raw", "-", "--at", ""},
 		"--guest is empty":    {"mirror", "takeover", "office", "--guest", ""},
 		"argument 2 is empty": {"points", "delete", "100", ""},
 	} {
-		if _, err := runCLI(t, args...); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := clitest.Run(t, args...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", args, err)
 		}
 	}
@@ -185,7 +158,7 @@ func TestConventions_EmptyValues(t *testing.T) {
 // that name. Method: a real agent.
 func TestConventions_VolumesAndGuests(t *testing.T) {
 	need.LongRun(t) // an agent
-	agent := agenttest.StartCluster(t, 1, runAgent())[0]
+	agent := agenttest.StartCluster(t, 1, clitest.RunAgent())[0]
 	disk := filepath.Join(t.TempDir(), "disk.raw")
 	if err := os.WriteFile(disk, []byte(strings.Repeat("x", 4096)), 0o600); err != nil {
 		t.Fatal(err)
@@ -216,7 +189,7 @@ func TestConventions_VolumesAndGuests(t *testing.T) {
 		{line: "trash rm 100 --yes", has: "1 disk"},
 		{line: "trash restore 109 --config " + os.DevNull, has: "Guest 109 is restored"},
 	} {
-		out, err := runCLI(t, append(strings.Fields(step.line), "--socket", agent.Config.Control.Socket)...)
+		out, err := clitest.Run(t, append(strings.Fields(step.line), "--socket", agent.Config.Control.Socket)...)
 		if out += printed(err); step.has == "" && err != nil || !regexp.MustCompile(step.has).MatchString(out) || step.lacks != "" && strings.Contains(out, step.lacks) {
 			t.Errorf("trinas %s:\n%s\nwant %q, and not %q", step.line, out, step.has, step.lacks)
 		}

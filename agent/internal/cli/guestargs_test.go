@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"trinas/agent/internal/cli/clitest"
 	"trinas/test/need"
 )
 
@@ -12,17 +13,17 @@ import (
 // protect list lists the schedules, unless a volume has that name. Method: two real sites.
 func TestConventions_GuestArguments(t *testing.T) {
 	need.LongRun(t) // two agents
-	home, far := newGuestSite(t), newGuestSite(t)
-	home.addGuest(100, "shop", "vm", "bulk")
-	home.addGuest(1001, "mail", "vm")
-	home.says("points create 100", "point=")
-	home.mirrorTo(far)
-	far.says("restore office/100 --as 9100", "9100")
+	home, far := clitest.NewGuestSite(t), clitest.NewGuestSite(t)
+	home.AddGuest(100, "shop", "vm", "bulk")
+	home.AddGuest(1001, "mail", "vm")
+	home.Says("points create 100", "point=")
+	home.MirrorTo(far)
+	far.Says("restore office/100 --as 9100", "9100")
 	for _, disk := range []string{"vm:vm-100-disk-0.raw", "bulk:vm-100-disk-1.raw", "vm:vm-1001-disk-0.raw"} {
-		home.says("image activate "+disk, "is active")
+		home.Says("image activate "+disk, "is active")
 	}
 	for _, step := range []struct {
-		site             *mirrorSite
+		site             *clitest.Site
 		line, has, lacks string
 	}{
 		{home, "ls 100", `^Volume bulk:.*100-disk-1.*Volume vm:.*100-disk-0`, "vm-1001"},
@@ -51,7 +52,7 @@ func TestConventions_GuestArguments(t *testing.T) {
 		{home, "protect list", `list +all +off`, "bulk"},
 		{home, "protect ls", `bulk +all +off`, "error"},
 	} {
-		out := step.site.run(step.line)
+		out := step.site.Run(step.line)
 		if !regexp.MustCompile("(?s)"+step.has).MatchString(out) || step.lacks != "" && strings.Contains(out, step.lacks) {
 			t.Errorf("trinas %s:\n%s\nwant %q, and not %q", step.line, out, step.has, step.lacks)
 		}

@@ -1,31 +1,27 @@
-// Package cli holds the commands of trinas, their flags and help texts, and their output.
+// Package cli builds the tree of trinas's commands, and applies the conventions that all of them follow. The commands
+// are in the packages below it, by the groups that a user sees.
 //
-// Commands reach a running agent only through the control API. They must never decide what replica,
-// nfsgw or rescue decide. They print only through screen, which escapes unprintable characters.
+// A command parses, calls and prints. It reaches a running agent only through the control API, and must never decide
+// what another package decides. It prints only through term.Screen, which escapes unprintable characters.
 //
-// Floor 11.
+// Floor 14.
 package cli
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/signal"
 	"strings"
 	"syscall"
 	"time"
 
+	"trinas/agent/internal/cli/base"
 	"trinas/agent/internal/term"
 	"trinas/agent/internal/timing"
 	"trinas/agent/notify"
 	"trinas/replica/text"
 )
-
-// exitStatus ends the program with a status of its own, after everything has been printed.
-type exitStatus int
-
-func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
 
 // Main runs the command that os.Args names. It returns if the command succeeds, and otherwise exits
 // the process with a non-zero status.
@@ -38,7 +34,7 @@ func Main(version string) {
 	if err == nil {
 		return
 	}
-	status := exitStatus(1)
+	status := base.ExitStatus(1)
 	if !errors.As(err, &status) {
 		printError(term.NewErrorScreen(os.Stderr), err)
 	}
@@ -54,8 +50,8 @@ func printError(s *term.Screen, err error) {
 	plain := strings.NewReplacer(context.DeadlineExceeded.Error(), "timed out", context.Canceled.Error(), "interrupted",
 		" (Client.Timeout exceeded while awaiting headers)", "")
 	_ = s.Printf("trinas: %s\n", plain.Replace(text.Message(err.Error())))
-	if mistake, ok := errors.AsType[usageError](err); ok {
-		_ = s.Printf("usage: %s\n", mistake.usage)
+	if mistake, ok := errors.AsType[base.Mistake](err); ok {
+		_ = s.Printf("usage: %s\n", mistake.Usage)
 	}
 }
 

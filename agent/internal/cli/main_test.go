@@ -10,7 +10,11 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"trinas/agent/internal/cli/clitest"
 )
+
+func TestMain(m *testing.M) { clitest.Main(m, New) }
 
 // Goal: a run that fails soon lasts failPause, one that has lasted so long ends at once, and a signal ends the pause.
 func TestPauseAfterFailure(t *testing.T) {
@@ -42,7 +46,7 @@ func TestMain_Pauses(t *testing.T) {
 	if os.Getenv("TRINAS_TEST_MAIN") != "" {
 		os.Setenv("SYSTEMD_EXEC_PID", strconv.Itoa(os.Getpid()))
 		os.Args = []string{"trinas", "agent", "--config", "/nonexistent/trinas.toml"}
-		Main(testVersion)
+		Main(clitest.Version)
 		return
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^TestMain_Pauses$")

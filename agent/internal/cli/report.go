@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"trinas/agent/config"
+	"trinas/agent/internal/cli/base"
 	"trinas/agent/internal/localfile"
 	"trinas/agent/internal/report"
 	"trinas/agent/internal/term"
@@ -59,7 +60,7 @@ The exit status is 0 if the archive was written, even if parts are missing.`,
   trinas report /root/n1.tar.gz
   ssh n2 trinas report - >n2.tar.gz`,
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: completeLocalFile,
+		ValidArgsFunction: base.CompleteLocalFile,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if wait <= 0 {
 				return errors.New("--timeout must be positive: give a time such as 1m")
@@ -90,7 +91,7 @@ func (c *cli) writeReport(ctx context.Context, archive *report.Archive, file str
 	var target *localfile.Target
 	stored := make(chan error, 1)
 	go func() {
-		created, err := localfile.Create(ctx, file, archive.Name()+".tar.gz", c.out.Raw, replace)
+		created, err := localfile.Create(ctx, file, archive.Name()+".tar.gz", c.Out.Raw, replace)
 		if err == nil {
 			target, err = created, fillTarget(created, packed)
 		}
@@ -112,9 +113,9 @@ func (c *cli) writeReport(ctx context.Context, archive *report.Archive, file str
 	}
 	summary := *c
 	if target.IsStdout {
-		summary.out = c.errOut
+		summary.Out = c.ErrOut
 	}
-	return summary.print(term.Show(writtenReport{target.Name, uint64(len(packed)), archive.Gaps()}, func(r writtenReport) string {
+	return summary.Print(term.Show(writtenReport{target.Name, uint64(len(packed)), archive.Gaps()}, func(r writtenReport) string {
 		return fmt.Sprintf("The report is written to %s (%s).\n%s", r.File, text.Bytes(r.SizeBytes), report.GapsText(r.Missing))
 	}))
 }

@@ -9,6 +9,10 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/internal/cli/base"
+	"trinas/agent/internal/cli/clustercmd"
+	"trinas/agent/internal/cli/monitorcmd"
+	"trinas/agent/internal/cli/protectcmd"
 	"trinas/agent/internal/report"
 	"trinas/agent/internal/term"
 	"trinas/replica"
@@ -21,9 +25,9 @@ const reportHistory = 10 * time.Minute
 func (c *cli) gatherReport(ctx context.Context, configPath string, wait time.Duration) *report.Archive {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	client := c.client()
+	client := c.Client()
 	host, _ := os.Hostname() // the archive can do without a name
-	archive := &report.Archive{Version: c.version, Time: time.Now()}
+	archive := &report.Archive{Version: c.Version, Time: time.Now()}
 	archive.Node, _, _ = strings.Cut(host, ".")
 
 	var gathering sync.WaitGroup
@@ -38,7 +42,7 @@ func (c *cli) gatherReport(ctx context.Context, configPath string, wait time.Dur
 		}
 	})
 
-	st, err := memberStatus(ctx, client)
+	st, err := base.MemberStatus(ctx, client)
 	if err != nil {
 		err = fmt.Errorf("%w; only this node is covered, so run trinas report on another node too", err)
 		ofCluster = []report.Part{report.Missing("", err)}
@@ -65,7 +69,7 @@ func (c *cli) gatherReport(ctx context.Context, configPath string, wait time.Dur
 
 // askForReport returns the files of another node.
 func askForReport(ctx context.Context, client *control.Client, st control.Status, n replica.NodeStatus) []report.Part {
-	parts, err := askNode(ctx, client, st, n, report.Topic, struct{}{})
+	parts, err := base.AskNode(ctx, client, st, n, report.Topic, struct{}{})
 	if err != nil {
 		return []report.Part{report.Missing("", err)}
 	}
@@ -81,17 +85,17 @@ func clusterSources(client *control.Client, st control.Status) []report.Source {
 	}, reportEventsText)
 	events.IsLog = true
 	return []report.Source{
-		commandOutput("status.txt", status, statusText),
-		commandOutput("health.txt", status, func(st control.Status) string { return healthReport(healthOf(st, nil)) }),
+		commandOutput("status.txt", status, monitorcmd.StatusText),
+		commandOutput("health.txt", status, func(st control.Status) string { return monitorcmd.HealthReport(base.HealthOf(st, nil)) }),
 		events,
 		commandOutput("df.txt", func(ctx context.Context) (control.Space, error) { return client.Space(ctx, "", true) },
-			func(s control.Space) string { return spaceText(s, true, true) }),
+			func(s control.Space) string { return monitorcmd.SpaceText(s, true, true) }),
 		commandOutput("points.txt", func(ctx context.Context) (control.Protection, error) { return client.Protection(ctx, "", "", false) },
-			guestPointsText),
-		commandOutput("mirrors.txt", client.Mirrors, func(all control.Mirrors) string { return mirrorsText(all, time.Now()) }),
-		commandOutput("certificates.txt", client.Keys, keysTable),
-		commandOutput("top.txt", func(ctx context.Context) (control.Top, error) { return client.Top(ctx, false, 0) }, topView{order: topOrders()[0]}.text),
-		commandOutput("load.txt", func(ctx context.Context) (control.Load, error) { return client.Load(ctx, 0) }, loadText),
+			protectcmd.GuestPointsText),
+		commandOutput("mirrors.txt", client.Mirrors, func(all control.Mirrors) string { return protectcmd.MirrorsText(all, time.Now()) }),
+		commandOutput("certificates.txt", client.Keys, clustercmd.KeysTable),
+		commandOutput("top.txt", func(ctx context.Context) (control.Top, error) { return client.Top(ctx, false, 0) }, monitorcmd.TopView{Order: monitorcmd.TopOrders()[0]}.Text),
+		commandOutput("load.txt", func(ctx context.Context) (control.Load, error) { return client.Load(ctx, 0) }, monitorcmd.LoadText),
 		{Name: "load.json", MaxBytes: 4 * report.LargeBytes, Read: func(ctx context.Context) (string, error) {
 			load, err := client.Load(ctx, reportHistory)
 			if err != nil {
@@ -119,7 +123,7 @@ func reportEventsText(all control.Events) string {
 			all.Events[i].Sentence = entry.Sentence()
 		}
 	}
-	lines := eventsText(all.Events)
+	lines := monitorcmd.EventsText(all.Events)
 	for _, m := range all.Missing {
 		lines += fmt.Sprintf("no answer from %s, whose own events are missing: %s\n", m.Node, m.Error)
 	}

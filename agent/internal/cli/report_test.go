@@ -22,6 +22,7 @@ import (
 	"trinas/agent/config"
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
+	"trinas/agent/internal/cli/clitest"
 	"trinas/agent/internal/daemon"
 	"trinas/replica"
 )
@@ -54,7 +55,7 @@ func unpackReport(t *testing.T, packed string) reportFiles {
 
 func runReport(t *testing.T, args ...string) reportFiles {
 	t.Helper()
-	packed, err := runCLI(t, append([]string{"report", "-"}, args...)...)
+	packed, err := clitest.Run(t, append([]string{"report", "-"}, args...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +154,7 @@ func TestReport_Cluster(t *testing.T) {
 	configFile := plantFile(t, filepath.Join(t.TempDir(), "trinas.toml"), fmt.Sprintf("# the password is PLANTED-comment\n"+
 		"PLANTED-key = 1\n[log]\nlimit = \"8G\" # PLANTED-comment\n[pve]\ndir = %q\n[alert]\ncommand = %q\n", proxmox, hook))
 	fakeJournalSocket(t)
-	agents := agenttest.StartCluster(t, 3, runAgent(func(o *daemon.Options) {
+	agents := agenttest.StartCluster(t, 3, clitest.RunAgent(func(o *daemon.Options) {
 		o.Config.PVE.Dir, o.Config.Web.Listen, o.Config.Mirror.Listen = proxmox, agenttest.FreeAddress(t), agenttest.FreeAddress(t)
 		o.Config.Alert = config.Alert{Command: hook, Delay: config.Duration(2 * time.Second)}
 	}))
@@ -183,7 +184,7 @@ func TestReport_Cluster(t *testing.T) {
 	files.mustLack(t, secrets)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		for name, want := range map[string]string{
-			"version.txt": testVersion, "config.txt": `(?s)alert.command = \[removed\].*node.name = "` + node, "status.json": `"verdict"`,
+			"version.txt": clitest.Version, "config.txt": `(?s)alert.command = \[removed\].*node.name = "` + node, "status.json": `"verdict"`,
 			"events.txt": "peer-up", "goroutines.txt": `daemon\.\(\*daemon\)\.Run`, "system.txt": "MemTotal", "mounts.txt": " /proc proc ",
 			"links.txt": "127.0.0.1", "threads.txt": ".", "journal.txt": `(?s)old\\x1b.*alert-failed.*the newest line\n$`,
 		} {
@@ -223,7 +224,7 @@ func TestReport_NoAgent(t *testing.T) {
 	fakeHostPrograms(t, map[string]any{"MESSAGE": "the last words"})
 	dir := t.TempDir()
 	args := []string{"--json", "--socket", filepath.Join(dir, "none.sock"), "--timeout", "5m"}
-	out, err := runCLI(t, append([]string{"report", dir}, args...)...)
+	out, err := clitest.Run(t, append([]string{"report", dir}, args...)...)
 	var written writtenReport
 	if err := errors.Join(err, json.Unmarshal([]byte(out), &written)); err != nil {
 		t.Fatal(err)
@@ -240,7 +241,7 @@ func TestReport_NoAgent(t *testing.T) {
 	}
 	files := unpackReport(t, string(packed))
 	files.mustHave(t, "index.txt", `goroutines.txt\n.*no agent answers`, `\d  nodes/.*/journal.txt`, `\d  nodes/.*/mounts.txt`)
-	if _, err := runCLI(t, append([]string{"report", written.File}, args...)...); err == nil || !strings.Contains(err.Error(), "--replace") {
+	if _, err := clitest.Run(t, append([]string{"report", written.File}, args...)...); err == nil || !strings.Contains(err.Error(), "--replace") {
 		t.Errorf("an existing file: %v", err)
 	}
 }
@@ -264,7 +265,7 @@ func TestReport_Hangs(t *testing.T) {
 func TestReport_OlderAgents(t *testing.T) {
 	fakeHostPrograms(t)
 	nodes := []replica.NodeStatus{{ID: 1, Name: "n1", Connected: true}, {ID: 2, Name: "n2", Connected: true}}
-	socket := standIn(t, func(w http.ResponseWriter, r *http.Request) {
+	socket := clitest.StandIn(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/v1/status":
 			_ = json.NewEncoder(w).Encode(control.Status{Status: &replica.Status{Node: nodes[0], Nodes: nodes}})

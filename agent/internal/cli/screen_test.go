@@ -17,6 +17,12 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/drill"
+	"trinas/agent/internal/cli/base"
+	"trinas/agent/internal/cli/clitest"
+	"trinas/agent/internal/cli/clustercmd"
+	"trinas/agent/internal/cli/hostcmd"
+	"trinas/agent/internal/cli/imagecmd"
+	"trinas/agent/internal/cli/monitorcmd"
 	"trinas/agent/internal/term"
 	"trinas/agent/journal"
 	"trinas/replica"
@@ -78,16 +84,16 @@ func shows[T any](t *testing.T, words func(T) string) {
 			var v T
 			fill(rand.New(rand.NewPCG(21, seed)), reflect.ValueOf(&v).Elem(), tail)
 			var out bytes.Buffer
-			c := &cli{out: term.NewScreen(&out)}
-			if err := c.print(term.Show(v, words)); err != nil {
+			c := &cli{&base.Env{Out: term.NewScreen(&out)}}
+			if err := c.Print(term.Show(v, words)); err != nil {
 				t.Fatal(err)
 			}
 			if lines[tail] = strings.Count(out.String(), "\n"); !plain(out.String()) {
 				t.Fatalf("%T, seed %d: %q", v, seed, out.String())
 			}
 			out.Reset()
-			c.json = true
-			if err := c.print(term.Show(v, words)); err != nil || !plain(out.String()) || !json.Valid(out.Bytes()) {
+			c.JSON = true
+			if err := c.Print(term.Show(v, words)); err != nil || !plain(out.String()) || !json.Valid(out.Bytes()) {
 				t.Fatalf("%T, seed %d: JSON: %v, %q", v, seed, err, out.String())
 			}
 		}
@@ -99,23 +105,23 @@ func shows[T any](t *testing.T, words func(T) string) {
 
 // Goal: no text of users, nodes or strangers steers a terminal or makes a line of its own, in whatever commands show.
 func TestScreen_Any(t *testing.T) {
-	shows(t, statusText)
-	shows(t, func(s replica.Status) string { return nodeTable(s) })
-	shows(t, volumeTable)
-	shows(t, volumeText)
-	shows(t, loadText)
-	shows(t, guestText)
-	shows(t, imageTable)
-	shows(t, eventsText)
-	shows(t, haTable)
-	shows(t, findingsText)
-	shows(t, loginText)
-	shows(t, listing)
-	shows(t, rescueTable)
-	shows(t, servedText)
-	shows(t, survivalText)
-	shows(t, survivedText)
-	shows(t, func(v replica.VolumeStatus) string { return verifyText(v.Name, v.Verify) })
+	shows(t, monitorcmd.StatusText)
+	shows(t, func(s replica.Status) string { return clustercmd.NodeTable(s) })
+	shows(t, clustercmd.VolumeTable)
+	shows(t, clustercmd.VolumeText)
+	shows(t, monitorcmd.LoadText)
+	shows(t, monitorcmd.GuestText)
+	shows(t, imagecmd.ImageTable)
+	shows(t, monitorcmd.EventsText)
+	shows(t, clustercmd.HATable)
+	shows(t, base.FindingsText)
+	shows(t, monitorcmd.LoginText)
+	shows(t, hostcmd.Listing)
+	shows(t, hostcmd.RescueTable)
+	shows(t, hostcmd.ServedText)
+	shows(t, clustercmd.SurvivalText)
+	shows(t, clustercmd.SurvivedText)
+	shows(t, func(v replica.VolumeStatus) string { return clustercmd.VerifyText(v.Name, v.Verify) })
 	shows(t, func(r drill.Report) string { return r.Text() + r.Markdown() })
 }
 
@@ -124,11 +130,11 @@ func TestScreen_Write(t *testing.T) {
 	var out bytes.Buffer
 	s := term.NewScreen(&out)
 	_ = s.Printf("trinas: %s\n", fmt.Errorf("image %s: %w", forged, errors.Join(errors.New("one"), errors.New("two"))))
-	c := &cli{out: s}
-	_ = c.print(term.Say(nil, "Image %s is active: %v.\n", forged, []string{forged}))
-	p := newProgress(s, false)
-	p.say(forged)
-	p.end()
+	c := &cli{&base.Env{Out: s}}
+	_ = c.Print(term.Say(nil, "Image %s is active: %v.\n", forged, []string{forged}))
+	p := base.NewProgress(s, false)
+	p.Say(forged)
+	p.End()
 	if !plain(out.String()) || strings.Count(out.String(), "\n") != 3 || !strings.Contains(out.String(), `error  forged\r\tcell\u009b1A\x9b1A\u202egpj\x00\x7f\xff: one; two`+"\n") {
 		t.Errorf("%q", out.String())
 	}
@@ -142,7 +148,7 @@ func TestScreen_Write(t *testing.T) {
 // Goal: a joiner's version that forges lines is one line of trinas events, and a name that is no UTF-8 in JSON is taken back by a command.
 func TestCommand_Forged(t *testing.T) {
 	var activated struct{ Path string }
-	socket := standIn(t, func(w http.ResponseWriter, r *http.Request) {
+	socket := clitest.StandIn(t, func(w http.ResponseWriter, r *http.Request) {
 		var answer any = struct{}{}
 		switch r.URL.Path {
 		case "/v1/events":
@@ -160,19 +166,19 @@ func TestCommand_Forged(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	out, err := runCLI(t, "events", "--socket", socket)
+	out, err := clitest.Run(t, "events", "--socket", socket)
 	if err != nil || strings.Count(out, "\n") != 1 || !plain(out) || !strings.Contains(out, `trinas \x1b[2J\n2026`) {
 		t.Errorf("events: %v, %q", err, out)
 	}
-	if out, err = runCLI(t, "image", "list", "vms", "--socket", socket); err != nil || !strings.Contains(out, `images/100/a\xff.raw`) {
+	if out, err = clitest.Run(t, "image", "list", "vms", "--socket", socket); err != nil || !strings.Contains(out, `images/100/a\xff.raw`) {
 		t.Errorf("images: %v, %q", err, out)
 	}
 	var images []struct{ Path string }
-	if out, err = runCLI(t, "image", "list", "vms", "--json", "--socket", socket); err != nil || json.Unmarshal([]byte(out), &images) != nil || len(images) != 1 {
+	if out, err = clitest.Run(t, "image", "list", "vms", "--json", "--socket", socket); err != nil || json.Unmarshal([]byte(out), &images) != nil || len(images) != 1 {
 		t.Fatalf("images: %v, %q", err, out)
 	}
 	for _, path := range []string{images[0].Path, "images/100/a\xff.raw"} {
-		if _, err = runCLI(t, "image", "activate", "vms", path, "--socket", socket); err != nil || activated.Path != "images/100//a%FF.raw" {
+		if _, err = clitest.Run(t, "image", "activate", "vms", path, "--socket", socket); err != nil || activated.Path != "images/100//a%FF.raw" {
 			t.Errorf("activate %q: %v, the agent was asked for %q", path, err, activated.Path)
 		}
 	}

@@ -106,9 +106,9 @@ func (c *cli) suggestName(cmd *cobra.Command, err error) error {
 	}
 	word, names := m[1], []string(nil)
 	if word != "" {
-		names, _ = c.completeVolume(cmd, nil, "")
+		names, _ = c.CompleteVolume(cmd, nil, "")
 	} else {
-		word, names = m[2], c.nodeNames(cmd)
+		word, names = m[2], c.NodeNames(cmd)
 	}
 	if near := text.Closest(word, names); len(near) > 0 && !slices.Contains(names, word) {
 		return fmt.Errorf("%w; %s", err, didYouMean(near))

@@ -12,14 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"trinas/agent/internal/cli/base"
 	"trinas/replica/text"
 )
-
-// usageError is a mistake in a command's arguments. The usage line is printed below it.
-type usageError struct {
-	error
-	usage string
-}
 
 // explainArgs replaces cobra's errors about arguments and missing flags, which only count them.
 func explainArgs(valid cobra.PositionalArgs) cobra.PositionalArgs {
@@ -37,14 +32,11 @@ func explainArgs(valid cobra.PositionalArgs) cobra.PositionalArgs {
 			err = wrongCount(cmd, args, valid)
 		}
 		if err != nil {
-			return usageError{err, cmd.UseLine()}
+			return base.UsageError(cmd, err)
 		}
 		return nil
 	}
 }
-
-// mayBeEmpty is the annotation of a flag whose empty value has a meaning of its own.
-const mayBeEmpty = "may-be-empty"
 
 // refuseEmpty refuses an empty flag or argument. It usually comes from a script's unset variable, and
 // would count as absent: --guest "" would select all guests. Commands that only list things accept an
@@ -55,7 +47,7 @@ func refuseEmpty(cmd *cobra.Command, args []string) (err error) {
 		if list, ok := f.Value.(pflag.SliceValue); ok {
 			empty = len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")
 		}
-		if empty && f.Annotations[mayBeEmpty] == nil {
+		if empty && f.Annotations[base.MayBeEmpty] == nil {
 			err = fmt.Errorf("--%s is empty: give it a value, or leave it out", f.Name)
 		}
 	})
@@ -76,7 +68,7 @@ func wrongCount(cmd *cobra.Command, args []string, valid cobra.PositionalArgs) e
 		}
 	}
 	names := requiredArgs(cmd)
-	if len(args) > 0 && volumeID.MatchString(args[0]) {
+	if len(args) > 0 && base.VolumeID.MatchString(args[0]) {
 		names = slices.DeleteFunc(names, func(name string) bool { return name == "PATH" })
 	}
 	for n := len(names) - 1; n >= 0; n-- {
@@ -152,12 +144,12 @@ func explainFlag(cmd *cobra.Command, err error) error {
 	}
 	if e, ok := errors.AsType[*pflag.ValueRequiredError](err); ok {
 		_, help := pflag.UnquoteUsage(e.GetFlag())
-		return usageError{fmt.Errorf("--%s needs a value: %s", e.GetFlag().Name, help), cmd.UseLine()}
+		return base.UsageError(cmd, fmt.Errorf("--%s needs a value: %s", e.GetFlag().Name, help))
 	}
 	if e, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		return fmt.Errorf("--%s: %w", e.GetFlag().Name, badValue(e))
 	}
-	return usageError{err, cmd.UseLine()}
+	return base.UsageError(cmd, err)
 }
 
 // badValue says what is wrong with the value of a flag.

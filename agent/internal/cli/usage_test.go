@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"trinas/agent/internal/cli/clitest"
 	"trinas/agent/internal/term"
 )
 
@@ -27,7 +27,7 @@ func eachCommand(visit func(*cobra.Command)) {
 			walk(sub)
 		}
 	}
-	walk(New(testVersion, io.Discard, io.Discard))
+	walk(clitest.NewTree(io.Discard, io.Discard))
 }
 
 // printed is what the program prints for an error.
@@ -70,7 +70,7 @@ func TestUsage_Mistakes(t *testing.T) {
 		"status --watch=maybe":           `--watch: "maybe" is neither true nor false`,
 		"init --name":                    "--name needs a value: name of the cluster\nusage: trinas init [flags]",
 	} {
-		_, err := runCLI(t, append([]string{"--socket", socket}, strings.Fields(line)...)...)
+		_, err := clitest.Run(t, append([]string{"--socket", socket}, strings.Fields(line)...)...)
 		if got := printed(err); got != "trinas: "+want+"\n" {
 			t.Errorf("trinas %s:\n%swant %s", line, got, want)
 		}
@@ -125,10 +125,6 @@ func TestUsage_FlagValues(t *testing.T) {
 	if refused < 100 {
 		t.Errorf("only %d values were refused", refused)
 	}
-	now := time.Now()
-	if from, err := sinceTime("7d", now); err != nil || now.Sub(from) != 7*24*time.Hour {
-		t.Errorf("--since 7d: %v, %v", from, err)
-	}
 }
 
 func TestAliases(t *testing.T) {
@@ -139,7 +135,7 @@ func TestAliases(t *testing.T) {
 		"trash rm": "trash empty", "image rm-snapshot": "image delete-snapshot", "points unmount": "points umount",
 		"mirror list": "mirror status", "ha ls": "ha status", "points ls": "points list",
 	} {
-		cmd, _, err := New(testVersion, io.Discard, io.Discard).Find(strings.Fields(line))
+		cmd, _, err := clitest.NewTree(io.Discard, io.Discard).Find(strings.Fields(line))
 		if err != nil || cmd.CommandPath() != "trinas "+want {
 			t.Errorf("trinas %s is %s, %v", line, cmd.CommandPath(), err)
 		}
@@ -163,8 +159,8 @@ func TestGroups(t *testing.T) {
 
 func TestVersionFlag(t *testing.T) {
 	for _, more := range []string{"--json=false", "--json"} {
-		want, _ := runCLI(t, "version", more)
-		if got, err := runCLI(t, "--version", more); err != nil || got != want || !strings.Contains(got, testVersion) {
+		want, _ := clitest.Run(t, "version", more)
+		if got, err := clitest.Run(t, "--version", more); err != nil || got != want || !strings.Contains(got, clitest.Version) {
 			t.Errorf("--version %s: %q, %v", more, got, err)
 		}
 	}

@@ -3,9 +3,7 @@ package sim
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -17,13 +15,12 @@ import (
 	nbddrive "trinas/nfsgw/drive"
 	"trinas/replica"
 	"trinas/replica/volume"
+	"trinas/test/nbdclient"
 )
 
 const (
 	cachedImage  = "cached"
 	cachedBlocks = 8
-
-	nbdRead, nbdWrite, nbdFlush = 0, 1, 3
 )
 
 // cachedGuest uses a disk with a write cache over NBD, and keeps running whatever happens to its node. The NBD server
@@ -39,7 +36,8 @@ type cachedGuest struct {
 	door     door
 	stopping sync.WaitGroup // earlier servers, which may wait for a dead disk
 	conn     net.Conn
-	loaded   bool // server has started with cached writes
+	client   *nbdclient.Client // uses conn
+	loaded   bool              // server has started with cached writes
 }
 
 // startCachedGuest does so in half of the runs. The guest ends with the passing faults.
@@ -68,11 +66,11 @@ func (g *cachedGuest) run() {
 			if rng.IntN(8) == 0 {
 				data = data[:sectorBytes] // bypasses the cache
 			}
-			g.send(nbdWrite, off, data)
+			g.send(nbdclient.Write, off, data)
 			copy(want[off:], data)
 		}
 		got := make([]byte, len(want))
-		if g.send(nbdRead, 0, got); !bytes.Equal(got, want) {
+		if g.send(nbdclient.Read, 0, got); !bytes.Equal(got, want) {
 			g.t.Errorf("the guest with a write cache does not read what it has written")
 		}
 		if last || rng.IntN(4) == 0 {
@@ -83,7 +81,7 @@ func (g *cachedGuest) run() {
 
 // flush expects that another node then reads want, if it can read.
 func (g *cachedGuest) flush(want []byte) {
-	if g.send(nbdFlush, 0, nil); g.loaded {
+	if g.send(nbdclient.Flush, 0, nil); g.loaded {
 		g.watch.reached(cacheReplayed)
 	}
 	other := g.id%g.dataNodes + 1
@@ -94,16 +92,17 @@ func (g *cachedGuest) flush(want []byte) {
 }
 
 // send repeats a request until it succeeds. It ends its goroutine with the workload.
-func (g *cachedGuest) send(command uint32, off int, data []byte) {
+func (g *cachedGuest) send(command nbdclient.Command, off int, data []byte) {
 	for began := time.Now(); g.ctx.Err() == nil && !g.t.Failed(); time.Sleep(250 * time.Millisecond) {
 		damaged := g.damaged.Load()
-		errno, err := g.sendOnce(command, off, data)
-		switch {
-		case err == nil && errno == 0:
+		err := g.sendOnce(command, off, data)
+		refusal, refused := errors.AsType[nbdclient.Refusal](err)
+		switch errno := refusal.Errno; {
+		case err == nil:
 			return
 		case time.Since(began) > 5*time.Minute:
-			g.t.Errorf("no progress: NBD command %d of the guest with a write cache: errno %d, %v", command, errno, err)
-		case err != nil:
+			g.t.Errorf("no progress: NBD command %d of the guest with a write cache: %v", command, err)
+		case !refused:
 			g.hangUp()
 		case errno == syscall.ENOSPC && g.guests.wasFull.Load():
 		case errno == syscall.EIO && (damaged || g.damaged.Load()):
@@ -114,35 +113,19 @@ func (g *cachedGuest) send(command uint32, off int, data []byte) {
 	runtime.Goexit()
 }
 
-func (g *cachedGuest) sendOnce(command uint32, off int, data []byte) (syscall.Errno, error) {
+func (g *cachedGuest) sendOnce(command nbdclient.Command, off int, data []byte) error {
 	if g.conn == nil {
 		if err := g.connect(); err != nil {
-			return 0, err
-		}
-	}
-	const requestMagic, cookie = uint32(0x25609513), uint64(1)
-	request, reply := []any{requestMagic, command, cookie, uint64(off), uint32(len(data))}, make([]byte, 16)
-	if command == nbdWrite {
-		request = append(request, data)
-	}
-	err := g.exchange(reply, request...)
-	errno := syscall.Errno(binary.BigEndian.Uint32(reply[4:]))
-	if err == nil && errno == 0 && command == nbdRead {
-		err = g.exchange(data)
-	}
-	return errno, err
-}
-
-// exchange has a timeout, so that the guest also reconnects beside requests in flight.
-func (g *cachedGuest) exchange(reply []byte, request ...any) error {
-	_ = g.conn.SetDeadline(time.Now().Add(5 * time.Second)) // it fails only on a closed pipe
-	for _, field := range request {
-		if err := binary.Write(g.conn, binary.BigEndian, field); err != nil {
 			return err
 		}
 	}
-	_, err := io.ReadFull(g.conn, reply)
-	return err
+	g.renewDeadline()
+	return g.client.Do(command, int64(off), data)
+}
+
+// renewDeadline makes the guest also reconnect beside requests in flight.
+func (g *cachedGuest) renewDeadline() {
+	_ = g.conn.SetDeadline(time.Now().Add(5 * time.Second)) // it fails only on a closed pipe
 }
 
 func (g *cachedGuest) connect() error {
@@ -165,12 +148,9 @@ func (g *cachedGuest) connect() error {
 	g.conn = socketPipe{near, os.NewFile(uintptr(sockets[0]), "guest")}
 	g.door.visitors <- socketPipe{far, os.NewFile(uintptr(sockets[1]), "server")}
 
-	const greetingBytes, exportBytes, fixedNoZeros, optionExportName = 18, 10, uint32(3), uint32(1)
-	if err := g.exchange(make([]byte, greetingBytes)); err != nil {
-		return err
-	}
-	name := []byte(nbddrive.WriteBackPrefix + "device1:" + nbddrive.Name("v", cachedImage))
-	return g.exchange(make([]byte, exportBytes), fixedNoZeros, []byte("IHAVEOPT"), optionExportName, uint32(len(name)), name)
+	g.renewDeadline()
+	g.client, err = nbdclient.Open(g.conn, nbddrive.WriteBackPrefix+"device1:"+nbddrive.Name("v", cachedImage))
+	return err
 }
 
 func (g *cachedGuest) hangUp() {

@@ -1,7 +1,7 @@
 // Command demo-mirror shows a guest surviving the loss of its site. Three real agents are the office,
 // and one behind a link of 100 Mbit/s and 50 ms is the far site. A QEMU guest writes numbered records,
 // the far site tests its copy, the office is killed, the guest starts at the far site, writes more, and
-// returns. The same program is the guest's first process, and stands in for qm.
+// returns. The same program is the guest's first process.
 //
 // It must never say PASS without having checked every record, and never leave a process or a
 // namespace behind.
@@ -28,9 +28,6 @@ func main() {
 	if os.Getpid() == 1 && len(os.Args) == 1 {
 		records.Inside()
 	}
-	if filepath.Base(os.Args[0]) == "qm" {
-		os.Exit(beQM())
-	}
 	d := &demo{began: time.Now()}
 	binary := flag.String("binary", "build/trinas", "the trinas program")
 	dir := flag.String("dir", "", "where the agents' data go: a directory on a disk (default /var/tmp)")
@@ -40,6 +37,9 @@ func main() {
 	status, done, err := lab.Private()
 	if done && err == nil {
 		os.Exit(status)
+	}
+	if err == nil {
+		d.binary, err = filepath.Abs(*binary)
 	}
 	if err == nil {
 		err = d.run(lab.Options{Binary: *binary, Dir: *dir, Nodes: 4, Name: "mirror", Proxmox: true})

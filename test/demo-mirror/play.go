@@ -27,6 +27,7 @@ const (
 )
 
 type demo struct {
+	binary string
 	kernel string
 	every  time.Duration
 	began  time.Time

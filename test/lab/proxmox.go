@@ -27,6 +27,9 @@ func (n *Node) SetStorages(volumes ...string) error {
 	return os.WriteFile(filepath.Join(n.proxmox, "storage.cfg"), []byte(strings.Join(sections, "\n")), 0o600)
 }
 
+// ProxmoxDir returns what stands for /etc/pve on this node, with Options.Proxmox.
+func (n *Node) ProxmoxDir() string { return n.proxmox }
+
 // GuestFile returns the path of a VM's configuration on this node, with Options.Proxmox.
 func (n *Node) GuestFile(vmid string) string {
 	return filepath.Join(n.proxmox, "nodes", n.Name, "qemu-server", vmid+".conf")

@@ -2,7 +2,6 @@ package clitest
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
 	"net"
@@ -17,6 +16,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/agenttest"
 	"trinas/agent/internal/daemon"
+	"trinas/test/qmstandin"
 )
 
 func GuestFile(vmid int) string { return fmt.Sprintf("nodes/n1/qemu-server/%d.conf", vmid) }
@@ -88,15 +88,14 @@ func (s *Site) ComesToSay(line, words string) {
 	}
 }
 
-//go:embed testdata/qm
-var standInTool string
-
 // UseStandIns makes the stand-ins for qm and pct of this site the ones that commands find.
 func (s *Site) UseStandIns() {
-	s.File("bin/qm", standInTool)
-	s.File("bin/pct", standInTool)
+	path, err := qmstandin.Install(s.Proxmox)
+	if err != nil {
+		s.T.Fatal(err)
+	}
 	s.File("priv/.keep", "")
-	s.T.Setenv("PATH", s.Proxmox+"/bin:"+os.Getenv("PATH"))
+	s.T.Setenv("PATH", path)
 }
 
 func (s *Site) Read(name string) string {

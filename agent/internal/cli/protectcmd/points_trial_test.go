@@ -49,7 +49,7 @@ func restoreTest(ctx context.Context, s *clitest.Site, args string, whileWaiting
 }
 
 // Goal: a restore test disturbs nothing, leaves nothing behind, and blames the point only for its own
-// faults. Method: one real agent, and testdata/qm in place of Proxmox's commands.
+// faults. Method: one real agent, and test/qmstandin in place of Proxmox's commands.
 func TestPointsTest_DoesNoHarm(t *testing.T) {
 	need.LongRun(t)
 	const mac, copyFile = "BC:24:11:00:00:01", "nodes/n1/qemu-server/999990007.conf"

@@ -145,7 +145,7 @@ func (t *trial) evacuate(ctx context.Context, m *lab.Machine) (told time.Time, e
 	told = time.Now()
 	report(m.Name+": its replica fails, HA is told to move its guests away after", told.Sub(began), evacuateAfter+10*time.Second)
 	err = logged(ctx, m, "ha-evacuated", 1)
-	_, noteErr := m.Run(ctx, "sh", "-c", `test -e "/etc/pve/priv/trinas/$1.evacuated" && crm-round && grep -q "\"$1\":\"maintenance\"" /etc/pve/ha/manager_status`, "sh", m.Name)
+	_, noteErr := m.Run(ctx, "sh", "-c", `test -e "/etc/pve/priv/trinas/$1.evacuated" && pvehost crm-round && grep -q "\"$1\": \"maintenance\"" /etc/pve/ha/manager_status`, "sh", m.Name)
 	if err := errors.Join(err, noteErr, m.SetImmutable(ctx, objects, false)); err != nil {
 		return told, err
 	}
@@ -161,7 +161,7 @@ func (t *trial) comeBack(ctx context.Context, m *lab.Machine, told time.Time) er
 		return err
 	}
 	report(m.Name+": UpToDate and quiet again, HA is told so, after the first", time.Since(told), 0)
-	_, err := m.Run(ctx, "sh", "-c", `test ! -e "/etc/pve/priv/trinas/$1.evacuated" && crm-round && grep -q "\"$1\":\"online\"" /etc/pve/ha/manager_status`, "sh", m.Name)
+	_, err := m.Run(ctx, "sh", "-c", `test ! -e "/etc/pve/priv/trinas/$1.evacuated" && pvehost crm-round && grep -q "\"$1\": \"online\"" /etc/pve/ha/manager_status`, "sh", m.Name)
 	return errors.Join(err, logged(ctx, m, "ha-returned", 1), logged(ctx, m, "ha-evacuate-failed", 0))
 }
 

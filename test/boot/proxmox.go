@@ -35,7 +35,8 @@ func daemonsRestarted(ctx context.Context, m *lab.Machine) error {
 // does it.
 func layOutProxmox(ctx context.Context, dir string) (script string, err error) {
 	return filepath.Join(dir, "install.sh"), errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS("test/boot/proxmox")),
-		guest.Build(ctx, "trinas/test/boot/pmxcfs", filepath.Join(dir, "pmxcfs")))
+		guest.Build(ctx, "trinas/test/boot/pmxcfs", filepath.Join(dir, "pmxcfs")),
+		guest.Build(ctx, "trinas/test/boot/pvehost", filepath.Join(dir, "pvehost")))
 }
 
 // installProxmox does it to these machines.

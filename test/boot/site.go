@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"trinas/test/lab"
-	"trinas/test/lab/guest"
 )
 
 // This file sets up four hosts with one /etc/pve, HA and a UPS. The cases are in ups.go.
@@ -39,8 +38,7 @@ type site struct {
 func (t *trial) site(ctx context.Context) error {
 	dir := filepath.Join(t.repo.dir, "site")
 	s := &site{ctx: ctx, machines: t.machines}
-	s.err = errors.Join(t.installProxmox(ctx, t.machines.List...), os.CopyFS(dir, os.DirFS("test/boot/site")),
-		guest.Build(ctx, "trinas/test/boot/pvehost", filepath.Join(dir, "pvehost")))
+	s.err = errors.Join(t.installProxmox(ctx, t.machines.List...), os.CopyFS(dir, os.DirFS("test/boot/site")))
 	for _, m := range t.machines.List {
 		s.err = errors.Join(s.err, t.addRepository(ctx, m))
 	}

@@ -24,6 +24,8 @@ func (h host) command(line string) error {
 	switch {
 	case is(`members`):
 		return h.writeMembers()
+	case is(`crm-round`):
+		return h.manageAlone()
 	case is(`pvecm expected 1`):
 		return os.WriteFile(oneVoteFile, nil, 0o644)
 	case is(`pvesh set /cluster/options --ha (shutdown_policy=\w+)`):

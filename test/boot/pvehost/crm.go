@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"time"
@@ -23,12 +24,20 @@ type status struct {
 	Nodes    map[host]string     `json:"node_status"`
 	Services map[string]*service `json:"service_status"`
 	Disarm   *disarming          `json:"disarm,omitempty"`
+	Requests map[host]request    `json:"node_request,omitempty"`
+	Time     int64               `json:"timestamp"`
+}
+
+type request struct {
+	Maintenance int `json:"maintenance,omitempty"`
 }
 
 type service struct {
 	Node   host   `json:"node"`
 	State  string `json:"state"` // started, stopped, freeze, migrate or fence
 	Target host   `json:"target,omitempty"`
+
+	Running int `json:"running,omitempty"` // passed on from the test's first status
 }
 
 type disarming struct {
@@ -74,14 +83,14 @@ func (h host) manage(offlineRounds map[host]int) error {
 		case !n.online():
 			s.Nodes[n] = "unknown"
 			offlineRounds[n]++
-		case mode == "maintenance":
-			s.Nodes[n], offlineRounds[n] = mode, 0
+		case mode == "maintenance" || s.Requests[n].Maintenance != 0:
+			s.Nodes[n], offlineRounds[n] = "maintenance", 0
 		default:
 			s.Nodes[n], offlineRounds[n], target = "online", 0, n
 			allDisarmed = allDisarmed && mode == "disarm"
 		}
 	}
-	err := h.takeCommands(&s)
+	err := h.takeCommands(&s, pveDir, func(line string) { h.event("CRM got %s", line) })
 	for sid, v := range s.Services {
 		if v.State == "migrate" || v.State == "fence" {
 			allDisarmed = false // these end first
@@ -99,12 +108,31 @@ func (h host) manage(offlineRounds map[host]int) error {
 	} else {
 		crmWatchdog.update()
 	}
-	return errors.Join(err, h.replaceJSON(pveMount+"ha/manager_status", s))
+	return errors.Join(err, h.writeStatus(s))
 }
 
-// takeCommands empties the queue, under the lock that ha-manager takes.
-func (h host) takeCommands(s *status) error {
-	const queue, queueLock = pveMount + "ha/crm_commands", pveDir + "priv/lock/domain-ha"
+func (h host) writeStatus(s status) error {
+	s.Time = time.Now().Unix()
+	return h.replaceJSON(pveMount+"ha/manager_status", s)
+}
+
+// manageAlone is one round on a machine that has an /etc/pve of its own. It moves no guest.
+func (h host) manageAlone() error {
+	s := readJSON[status](pveMount + "ha/manager_status")
+	if err := h.takeCommands(&s, pveMount, func(string) {}); err != nil {
+		return err
+	}
+	for n := range s.Nodes {
+		if s.Nodes[n] = "online"; s.Requests[n].Maintenance != 0 {
+			s.Nodes[n] = "maintenance"
+		}
+	}
+	return h.writeStatus(s)
+}
+
+// takeCommands empties the queue but keeps its file, under the lock that ha-manager takes below lockRoot.
+func (h host) takeCommands(s *status, lockRoot string, note func(line string)) (err error) {
+	queue, queueLock := pveMount+"ha/crm_commands", lockRoot+"priv/lock/domain-ha"
 	for try := 0; os.Mkdir(queueLock, 0o700) != nil; try++ {
 		if try == 10 {
 			return errors.New("the queue of commands stays locked")
@@ -114,14 +142,33 @@ func (h host) takeCommands(s *status) error {
 	defer os.Remove(queueLock)
 	for line := range strings.Lines(read(queue)) {
 		line = strings.TrimSpace(line)
-		h.event("CRM got %s", line)
-		if mode, ok := strings.CutPrefix(line, "disarm-ha "); ok && s.Disarm == nil {
-			s.Disarm = &disarming{mode, "disarming"}
-		} else if line == "arm-ha" {
-			s.Disarm = nil
-		}
+		note(line)
+		err = errors.Join(err, s.obey(line))
 	}
-	return h.replace(queue, "")
+	return errors.Join(err, h.replace(queue, ""))
+}
+
+func (s *status) obey(command string) error {
+	switch verb, argument, _ := strings.Cut(command, " "); verb {
+	case "disarm-ha":
+		if s.Disarm == nil {
+			s.Disarm = &disarming{argument, "disarming"}
+		}
+	case "arm-ha":
+		s.Disarm = nil
+	case "enable-node-maintenance":
+		if s.Requests == nil {
+			s.Requests = map[host]request{}
+		}
+		if s.Nodes[host(argument)] == "online" {
+			s.Requests[host(argument)] = request{Maintenance: 1}
+		}
+	case "disable-node-maintenance":
+		delete(s.Requests, host(argument))
+	default:
+		return fmt.Errorf("unknown command for the CRM: %s", command)
+	}
+	return nil
 }
 
 // advance takes a service to its next state. target is a host that can take it, or "".

@@ -1,6 +1,6 @@
 #!/bin/sh
 # install.sh: makes this machine one of four Proxmox hosts with one /etc/pve, HA, guests and a UPS. It runs after
-# ../proxmox/install.sh, first on n1, where this directory is, with the program pvehost in it.
+# ../proxmox/install.sh, first on n1, where this directory is.
 set -eu
 cd "$(dirname "$0")"
 units=/etc/systemd/system
@@ -46,7 +46,6 @@ extend() {
 systemctl stop pve-guests pve-ha-lrm pve-ha-crm corosync pve-cluster
 rm -r /var/lib/pve-cluster
 ln -s /shared/pve /var/lib/pve-cluster
-install -m 755 pvehost /usr/bin/
 for command in pvesh pvenode pvecm; do
     printf '#!/bin/sh\nexec pvehost %s "$@"\n' $command >/usr/bin/$command
     chmod 755 /usr/bin/$command

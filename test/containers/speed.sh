@@ -10,9 +10,8 @@ trap 'exit 1' HUP INT TERM
 
 cp --sparse=always "$1/root.raw" "$work/root.raw"
 printf 'write "%s" %s\n' "$2" trinas test/containers/measure.sh measure.sh | debugfs -w -f - "$work/root.raw" >/dev/null 2>&1
-timeout 3600 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max -m 4G -nodefaults -no-user-config -display none \
-    -no-reboot -serial stdio -kernel "$1/vmlinuz" -drive "id=root,file=$work/root.raw,format=raw,if=none,cache=unsafe" \
-    -device nvme,serial=root,drive=root -append "root=/dev/nvme0n1 rootwait ro init=/measure.sh console=ttyS0 loglevel=1 panic=-1 \
-        mitigations=off init_on_alloc=0 cryptomgr.notests no_timer_check tsc=reliable nvme_core.io_timeout=999999 ${MODES:+MODES=$MODES}" \
-    </dev/null | tee "$work/console"
+timeout 3600 build/emulate -kernel "$1" -icount shift=0,sleep=off \
+    -append "root=/dev/nvme0n1 rootwait ro init=/measure.sh nvme_core.io_timeout=999999 ${MODES:+MODES=$MODES}" -- \
+    -cpu max -m 4G -serial stdio -drive "id=root,file=$work/root.raw,format=raw,if=none,cache=unsafe" \
+    -device nvme,serial=root,drive=root </dev/null | tee "$work/console"
 grep -q median "$work/console"

@@ -7,19 +7,17 @@ slowdown=${SLOWDOWN:-4}
 
 # boot N: starts host N, with the files $work/N-*.raw as its NVMe disks after the system disk, and $work/N.virtio.
 boot() {
-    local khz file i=0 disks=()
-    khz=$(awk -v by="$slowdown" '$1 == "bogomips" { print int($3 * 500) * by; exit }' /proc/cpuinfo)
+    local file i=0 disks=()
     for file in "$work/$1.raw" "$work/$1"-*.raw; do
         [ -e "$file" ] || continue
         disks+=(-drive "id=d$((++i)),file=$file,format=raw,if=none,cache=unsafe,discard=unmap" -device "nvme-ns,drive=d$i")
     done
     [ ! -e "$work/$1.virtio" ] || disks+=(-drive "file=$work/$1.virtio,format=raw,if=virtio,cache=unsafe")
-    qemu-system-x86_64 -accel tcg -cpu qemu64,+rdrand -m 1536 -nodefaults -no-user-config -display none -no-reboot \
-        -serial "file:$work/$1.console" -kernel "$kernel/vmlinuz" -device "nvme,serial=n$1" "${disks[@]}" \
+    build/emulate -kernel "$kernel" -slowdown "$slowdown" -append "root=/dev/nvme0n1 rootwait rw quiet norandmaps net.ifnames=0 \
+            systemd.hostname=n$1 systemd.firstboot=no systemd.setenv=ADDRESS=192.0.2.$1/24" -- \
+        -cpu qemu64,+rdrand -m 1536 -serial "file:$work/$1.console" -device "nvme,serial=n$1" "${disks[@]}" \
         -nic "tap,ifname=tap$1,script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0$1" \
-        -append "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 mitigations=off init_on_alloc=0 norandmaps \
-            cryptomgr.notests no_timer_check tsc=reliable tsc_early_khz=$khz net.ifnames=0 systemd.hostname=n$1 \
-            systemd.firstboot=no systemd.setenv=ADDRESS=192.0.2.$1/24" -pidfile "$work/$1.pid" -daemonize
+        -pidfile "$work/$1.pid" -daemonize
 }
 
 # connect N: opens descriptor 3 to a shell on host N, and waits for its boot.

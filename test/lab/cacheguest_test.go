@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"trinas/test/lab/qemu"
 )
 
 // chunkBytes is the unit in which a cachedGuest writes.
@@ -41,8 +43,7 @@ func (u *play) startCachedGuest(n *Node, image string, chunks []byte, args ...st
 	u.must(os.WriteFile(firmware, bytes.Repeat([]byte{halt}, 64<<10), 0o600))
 	blockdev, err := json.Marshal(g.blockdev(image))
 	u.must(err)
-	cmd := n.Command(u.ctx, "qemu-system-x86_64", append(args, "-M", "pc,accel=tcg", "-m", "8", "-bios", firmware,
-		"-nodefaults", "-no-user-config", "-display", "none", "-qmp", "stdio",
+	cmd := n.Command(u.ctx, qemu.Program, append(append(qemu.Bare(), args...), "-M", "pc", "-m", "8", "-bios", firmware, "-qmp", "stdio",
 		"-blockdev", string(blockdev), "-device", "ide-hd,id=disk,bus=ide.0,write-cache=on,werror=enospc,drive="+filepath.Base(image))...)
 	in, err := cmd.StdinPipe()
 	u.must(err)

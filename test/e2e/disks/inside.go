@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"trinas/test/lab/vm"
+	"trinas/test/lab/initramfs"
 )
 
 // This file is the program as the machine's first process. It says on the serial line:
@@ -92,7 +92,7 @@ func (p *program) prepare() error {
 			return fmt.Errorf("mount %s: %w", at, err)
 		}
 	}
-	modules, err := filepath.Glob(vm.ModulesDir + "/*")
+	modules, err := filepath.Glob(initramfs.ModulesDir + "/*")
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ package initramfs
 import (
 	"bytes"
 	"fmt"
+	"io/fs"
+	"os"
 )
 
 // Archive is a cpio archive in the form that the kernel unpacks as its first file system
@@ -57,6 +59,23 @@ func (a *Archive) Link(name, to string) { a.add(name, typeLink|0o777, []byte(to)
 // Device adds a character device.
 func (a *Archive) Device(name string, major, minor int) {
 	a.add(name, typeChar|0o600, nil, major, minor)
+}
+
+// Tree adds the folders and files below dir. A link is added as the file that it leads to.
+func (a *Archive) Tree(dir string) error {
+	root := os.DirFS(dir)
+	return fs.WalkDir(root, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || name == "." {
+			return err
+		}
+		if entry.IsDir() {
+			a.Dir(name)
+			return nil
+		}
+		b, err := fs.ReadFile(root, name)
+		a.File(name, b)
+		return err
+	})
 }
 
 // Finish returns the whole archive. Nothing can be added after it.

@@ -40,3 +40,23 @@ func Modules(dir string, names []string) ([]string, error) {
 	}
 	return files, nil
 }
+
+// ModulesDir is where NumberedModules puts its files. They are to be loaded in the order of their names.
+const ModulesDir = "/modules"
+
+// NumberedModules adds the files that Modules returns.
+func (a *Archive) NumberedModules(dir string, names []string) error {
+	files, err := Modules(dir, names)
+	if err != nil {
+		return err
+	}
+	a.Dir(ModulesDir[1:])
+	for i, file := range files {
+		b, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		a.File(fmt.Sprintf("%s/%02d-%s", ModulesDir[1:], i, filepath.Base(file)), b)
+	}
+	return nil
+}

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"trinas/test/lab/initramfs"
 )
 
 // SetUp mounts /dev and /proc, and loads the image's kernel modules. Only a machine's first process
@@ -17,7 +19,7 @@ func SetUp() error {
 			return fmt.Errorf("mount %s: %w", dir, err)
 		}
 	}
-	modules, err := filepath.Glob(ModulesDir + "/*")
+	modules, err := filepath.Glob(initramfs.ModulesDir + "/*")
 	if err != nil {
 		return err
 	}

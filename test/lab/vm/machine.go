@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"trinas/test/lab"
+	"trinas/test/lab/qemu"
 )
 
 const defaultMemoryMiB = 128
@@ -49,7 +50,7 @@ const startTimeout = 20 * time.Second
 
 // Start starts a machine on a host of the lab. It is killed when ctx ends.
 func (i *Image) Start(ctx context.Context, host *lab.Host, opt Options) (*Machine, error) {
-	khz, err := clockKHz()
+	args, err := qemu.Linux{Kernel: i.kernel, Initrd: i.initrd, Words: "edd=off " + opt.Args, Slowdown: opt.Slowdown}.Args()
 	if err != nil {
 		return nil, err
 	}
@@ -58,14 +59,8 @@ func (i *Image) Start(ctx context.Context, host *lab.Host, opt Options) (*Machin
 	if err != nil {
 		return nil, fmt.Errorf("machine %s: its serial line: %w", opt.Name, err)
 	}
-	args := []string{
-		"-M", "microvm,acpi=on,accel=tcg", "-cpu", "max", "-m", memory(cmp.Or(opt.MemoryMiB, defaultMemoryMiB)), "-nodefaults", "-no-user-config",
-		"-display", "none", "-no-reboot", "-kernel", i.kernel, "-initrd", i.initrd,
-		// Of the kernel's log only a panic: the rest would come in between the program's lines.
-		"-append", fmt.Sprintf("console=ttyS0 loglevel=1 panic=-1 mitigations=off edd=off tsc_early_khz=%d %s", khz*max(opt.Slowdown, 1), opt.Args),
-		"-chardev", "socket,id=tty,path=" + serial, "-serial", "chardev:tty",
-		"-qmp", "unix:" + control + ",server=on,wait=off",
-	}
+	args = append(args, "-M", "microvm,acpi=on", "-cpu", "max", "-m", memory(cmp.Or(opt.MemoryMiB, defaultMemoryMiB)),
+		"-chardev", "socket,id=tty,path="+serial, "-serial", "chardev:tty", "-qmp", "unix:"+control+",server=on,wait=off")
 	if opt.Disk != "" {
 		args = append(args, "-drive", "file="+opt.Disk+",format=raw,if=none,id=disk,cache=none", "-device", "virtio-blk-device,drive=disk")
 	}
@@ -74,7 +69,7 @@ func (i *Image) Start(ctx context.Context, host *lab.Host, opt Options) (*Machin
 		args = append(args, "-incoming", opt.Incoming)
 	}
 	m := &Machine{Name: opt.Name, Console: follow(l), done: make(chan struct{})}
-	m.cmd = host.Command(ctx, "qemu-system-x86_64", args...)
+	m.cmd = host.Command(ctx, qemu.Program, args...)
 	var said strings.Builder
 	m.cmd.Stdout, m.cmd.Stderr = &said, &said
 	if err := m.cmd.Start(); err != nil {

@@ -112,10 +112,7 @@ func (g *guest) fault() error {
 // goesOn waits until every worker has done more, without an error.
 func (g *guest) goesOn() error {
 	g.listen()
-	var before []uint64
-	for _, s := range g.workers {
-		before = append(before, s.number)
-	}
+	before := g.stepNumbers()
 	return ask.Await(g.ctx, waitTimeout, "more steps of each worker", func() (bool, error) {
 		err := g.fault()
 		for i, s := range g.workers[:len(before)] {
@@ -125,6 +122,14 @@ func (g *guest) goesOn() error {
 		}
 		return true, err
 	})
+}
+
+// stepNumbers returns the number of each worker's next step.
+func (g *guest) stepNumbers() (numbers []uint64) {
+	for _, s := range g.workers {
+		numbers = append(numbers, s.number)
+	}
+	return numbers
 }
 
 // measure begins to look for the longest step.
@@ -176,11 +181,8 @@ func compare(copied string, want, more []byte) error {
 	if len(got) != len(want) {
 		return fmt.Errorf("the disk has %d bytes, not %d", len(got), len(want))
 	}
-	for at := 0; at < len(want); at += sectorBytes {
-		sector, w := got[at:][:sectorBytes], want[at:][:sectorBytes]
-		if !bytes.Equal(sector, w) && !bytes.Equal(sector, more[at:][:sectorBytes]) {
-			return fmt.Errorf("the sector at %d begins with %x, and should with %x", at, sector[:16], w[:16])
-		}
+	if at := firstWrongSector(got, want, more); at >= 0 {
+		return fmt.Errorf("the sector at %d begins with %x, and should with %x", at, got[at:][:16], want[at:][:16])
 	}
 	return nil
 }

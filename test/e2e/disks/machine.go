@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"trinas/test/e2e/ask"
 	"trinas/test/lab/vm"
@@ -105,29 +106,29 @@ func (s *scenario) boot(n *node, opt options, copied string, disks ...string) (*
 }
 
 // move moves the guest in the midst of its work, as Proxmox does: its disks are activated where it goes to while they are active where it is.
-func (g *guest) move(to *node) error {
+func (g *guest) move(to *node) (downtime time.Duration, err error) {
 	if err := g.activate(to, g.disks...); err != nil {
-		return err
+		return 0, err
 	}
 	uri := "tcp:" + to.Address + ":" + migratePort
 	target, err := g.start(to, options{}, uri)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	g.measure()
 	m, err := g.machine.Migrate(g.ctx, target, uri)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	g.machine.Kill()
 	g.listen()
 	from := g.node
 	g.machine, g.chunks, g.node = target, 0, to
 	if err := g.goesOn(); err != nil {
-		return err
+		return 0, err
 	}
 	fmt.Printf("= %s to %s: stood still for %d ms, longest step %d ms\n", from.Name, to.Name, m.Downtime.Milliseconds(), g.longest.Milliseconds())
-	return g.deactivate(from, g.disks...)
+	return m.Downtime, g.deactivate(from, g.disks...)
 }
 
 // end ends the guest.

@@ -2,7 +2,8 @@
 // that Proxmox gives QEMU. Four workers in each guest write, read, flush and discard all the while; what has to be on the disk follows
 // from how often each was told that a step is done (work.go). In the end, and in between, it is compared byte by byte.
 //
-//  1. A guest moves from a file to NBD, and from node to node. It moves live, in the midst of much work.
+//  1. A guest moves from a file to NBD, and from node to node. It moves live, in the midst of much work. Snapshots of it have
+//     what was acknowledged, and it is rolled back to one.
 //  2. Its node's agent is killed, stopped and started, and the primary is killed: the guest has no error, only a pause.
 //  3. It deletes files and runs fstrim: the volume's used space falls on every node.
 //  4. Its disk grows, and it uses the new part.

@@ -12,7 +12,10 @@ import (
 	"trinas/test/e2e/ask"
 )
 
-const filesBytes = 96 << 20 // of the disk with files
+const (
+	filesBytes   = 96 << 20 // of the disk with files
+	downtimeGoal = 300 * time.Millisecond
+)
 
 // play is the whole scenario.
 func (s *scenario) play() error {
@@ -30,12 +33,14 @@ func (s *scenario) play() error {
 	if err := g.outage("as a file: the primary is killed", "n2", "kill", "n2"); err != nil {
 		return err
 	}
-	for _, to := range []*node{n2, n1, n2, n1} {
-		if err := checks.Report("it moves to "+to.Name+" live, with its disk over NBD", g.move(to)); err != nil {
-			return err
-		}
+	if err := g.travel(n2, s.nodes[2], n2, n1); err != nil {
+		return err
 	}
-	if err := g.check("moved"); err != nil {
+	lastSnapshot, err := g.snapshots()
+	if err != nil {
+		return err
+	}
+	if g, err = g.rollBack(lastSnapshot); err != nil {
 		return err
 	}
 	if err := g.end(); err != nil {
@@ -79,6 +84,21 @@ func (s *scenario) play() error {
 		}
 	}
 	return s.fence(g, n2)
+}
+
+// travel moves the guest live from node to node.
+func (g *guest) travel(nodes ...*node) error {
+	for _, to := range nodes {
+		downtime, err := g.move(to)
+		if checks.Report("it moves to "+to.Name+" live, with its disk over NBD", err) != nil {
+			return err
+		}
+		if downtime >= downtimeGoal {
+			err = fmt.Errorf("QEMU reports %v", downtime)
+		}
+		checks.Report("the downtime is under "+downtimeGoal.String(), err)
+	}
+	return g.check("moved")
 }
 
 // again boots a guest from what the last one has left.
@@ -322,56 +342,4 @@ func (g *guest) mirror(name, node, disk string) error {
 		return err
 	}
 	return g.paused(func() error { return g.same(disk) })
-}
-
-// fence cuts the guest's node off and starts it on another one.
-func (s *scenario) fence(old *guest, n *node) error {
-	if _, err := s.runner.Ask("primary", "n1"); err != nil {
-		return err
-	}
-	if _, err := s.runner.Ask("cut", "n1"); err != nil {
-		return err
-	}
-	err := ask.Await(s.ctx, waitTimeout, "the guest to fall silent", func() (bool, error) {
-		err := old.fault()
-		return time.Since(slices.MaxFunc(old.at[:workers], time.Time.Compare)) > 2*time.Second, err
-	})
-	if checks.Report("cut off: the guest waits, and has no error", err) != nil {
-		return err
-	}
-	err = ask.Await(s.ctx, waitTimeout, "n1 to be shut out", func() (bool, error) {
-		if err := s.activate(n, "work"); err != nil {
-			return false, err
-		}
-		images, err := n.agent.Images(s.ctx, s.volume, "")
-		for _, i := range images {
-			if string(i.Path) == path("work") {
-				return slices.Contains(i.Barred, "n1"), err
-			}
-		}
-		return false, err
-	})
-	if err != nil {
-		return err
-	}
-	copied, err := s.copy(n, "work")
-	if err != nil {
-		return err
-	}
-	if checks.Report("the disk has what the cut-off guest was told", old.compare(copied)) != nil {
-		return errors.New("the rest makes no sense then")
-	}
-	young, err := s.boot(n, options{}, copied, "work")
-	if checks.Report("the guest starts on "+n.Name, err) != nil {
-		return err
-	}
-	if _, err := s.runner.Ask("heal", "n1"); err != nil {
-		return err
-	}
-	err = ask.Await(s.ctx, waitTimeout, "the old guest to be refused", func() (bool, error) { old.listen(); return old.refused >= 3*workers, nil })
-	checks.Report("n1 is back: the old guest is refused, again and again", err)
-	checks.Report("the new one goes on", young.goesOn())
-	checks.Report("the disk is the new guest's alone", young.paused(func() error { return young.same("work") }))
-	old.machine.Kill()
-	return young.end()
 }

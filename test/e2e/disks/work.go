@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math/rand/v2"
 )
@@ -78,4 +79,27 @@ func (s step) carryOut(area []byte) {
 	case empty, zero, discard:
 		clear(b)
 	}
+}
+
+// firstWrongSector returns the offset of the first sector that is neither as in want nor as in more, or -1.
+func firstWrongSector(got, want, more []byte) int {
+	for at := 0; at < len(want); at += sectorBytes {
+		sector := got[at:][:sectorBytes]
+		if !bytes.Equal(sector, want[at:][:sectorBytes]) && !bytes.Equal(sector, more[at:][:sectorBytes]) {
+			return at
+		}
+	}
+	return -1
+}
+
+// passesThrough reports whether got is what area becomes during one of the next steps, up to the one with the number last.
+func (s *steps) passesThrough(got, area []byte, last uint64) bool {
+	before, after := bytes.Clone(area), bytes.Clone(area)
+	for ; s.number <= last; s.done() {
+		if s.next.carryOut(after); firstWrongSector(got, before, after) < 0 {
+			return true
+		}
+		s.next.carryOut(before)
+	}
+	return false
 }

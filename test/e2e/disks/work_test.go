@@ -72,3 +72,26 @@ func TestGuest_Compare(t *testing.T) {
 		t.Error("a shorter disk passes")
 	}
 }
+
+// Goal: a snapshot passes only if it has all steps before some moment in its range, and none after it.
+func TestPassesThrough(t *testing.T) {
+	const last = 40
+	after := func(count, skipped uint64) []byte {
+		area := make([]byte, areaBytes)
+		for s := newSteps(1, 0); s.number <= count; s.done() {
+			if s.number/10 != skipped {
+				s.next.carryOut(area)
+			}
+		}
+		return area
+	}
+	const none = 99
+	for _, c := range []struct {
+		count, skipped uint64
+		want           bool
+	}{{0, none, true}, {last / 2, none, true}, {last, none, true}, {last + 10, none, false}, {last, 1, false}} {
+		if got := newSteps(1, 0).passesThrough(after(c.count, c.skipped), make([]byte, areaBytes), last); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}

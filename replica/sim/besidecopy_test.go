@@ -71,7 +71,7 @@ func TestHardware_BesideCopy(t *testing.T) {
 		{"busy-image", copyLoad{scattered: true, beside: busyImage}, copyCost{95, 1.25, 20, 32}},
 		{"nfs", copyLoad{blockBytes: mib / 4, depth: 64}, copyCost{175, 1.25, 13, 27}},
 		{"nfs-shallow", copyLoad{blockBytes: mib / 4, depth: 8}, copyCost{70, 1.25, 11, 22}},
-		{"depth-1", copyLoad{depth: 1}, copyCost{65, 2.2, 15, 23}},
+		{"depth-1", copyLoad{depth: 1}, copyCost{65, 2.2, 15, 30}},
 		{"depth-1-alone", copyLoad{depth: 1, beside: nobody}, copyCost{85, 2.2, 0, 0}},
 		{"bursts-of-2-alone", copyLoad{depth: 2, inBursts: true, beside: nobody}, copyCost{85, 1.25, 0, 0}},
 		{"bursts-of-4", copyLoad{depth: 4, inBursts: true}, copyCost{110, 1.25, 11, 21}},

@@ -101,8 +101,9 @@ type mixed struct {
 	hadBadSectors atomic.Bool // a passing fault has made sectors unreadable
 	wasShort      atomic.Bool // a data disk was full or a quota was exceeded, so the trash may be gone
 	faultsDone    atomic.Bool
-	copyIsDue     atomic.Bool // a fault waits for a racingCopy
-	racingCopies  atomic.Int64
+	copyIsDue     atomic.Bool                // a fault waits for a racingCopy
+	racingCopies  atomic.Int64               // begun
+	racedCopies   atomic.Int64               // with all writes answered
 	mustServe     atomic.Bool                // no present fault is a reason to give up a replica
 	dying         [maxMixedNodes]atomic.Bool // by node: its disks have crashed, and what is left of its run has yet to end
 

@@ -127,6 +127,7 @@ func (r *race) run(rival func()) []volume.Result {
 		rival()
 	})
 	running.Wait()
+	r.racedCopies.Add(1)
 	return results
 }
 
@@ -196,6 +197,14 @@ func (r *race) fence() {
 	if slices.ContainsFunc(results, func(res volume.Result) bool { return res.Err == volume.EFENCED }) {
 		r.watch.reached(copyFenced)
 	}
+}
+
+// outageAfterCopy stops all nodes as soon as a racingCopy is acknowledged, before a checkpoint can sync its image.
+func (m *mixed) outageAfterCopy() {
+	before := m.racedCopies.Load()
+	m.copyIsDue.Store(true)
+	m.await(15*time.Second, func() bool { return m.racedCopies.Load() > before })
+	m.outage(m.fault.duration("off", 0, time.Second), nodesUpTo(m.size)...)
 }
 
 // interruptCopy asks the workload for a racingCopy, and injects a fault while its writes are in flight.

@@ -29,6 +29,7 @@ func (m *mixed) faults() []action {
 		{"bad-network", 1, func() { m.badNetwork(m.anyNode()) }},
 		{"hand-over-with-backlog", 3, func() { m.handOverWithBacklog(m.dataNode("to")) }},
 		{"interrupt-copy", 5, m.interruptCopy},
+		{"outage-after-copy", 4, m.outageAfterCopy},
 		{"dead-disk", 2, func() { m.deadDisk(m.dataNode("node")) }},
 		{"lost-and-found", 3, m.lostAndFound},
 		{"stalled-disks", 3, m.stalledDisks},

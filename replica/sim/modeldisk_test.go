@@ -34,7 +34,6 @@ type modelDisk struct {
 	slots   []time.Time                    // when each of the latest depth commands ends, in order
 	busIdle time.Time
 	written int64 // bytes
-	flushes int
 }
 
 type fileOffset struct {
@@ -124,15 +123,8 @@ func (d *modelDisk) flushAfter(end time.Time) time.Time {
 	if d.flush == 0 {
 		return end
 	}
-	d.flushes++
 	d.busIdle = later(d.busIdle, end).Add(d.flush)
 	return d.busIdle
-}
-
-func (d *modelDisk) flushCount() int {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.flushes
 }
 
 // backlog returns how long the disk needs for its queue and for the dirty blocks of objects, if those

@@ -109,14 +109,23 @@ func (w *workload) awaitStep(matches func(step) bool) func(context.Context) erro
 	}
 }
 
-// copyImage fills the image that emptyCopy has left, while the other guests and the merges rest. It fails
-// unless its large writes bypass the log.
+// copyImage fills the image that emptyCopy has left, while the other guests and the merges rest. It fails unless its
+// large writes bypass the log. They do not in a volume's first moments, or while a secondary lags, so it tries again.
 func (w *workload) copyImage(ctx context.Context, atLargeWrites func()) {
+	const tries = 4
 	w.turn.Lock()
 	defer w.turn.Unlock()
-	w.awaitNoMerges(ctx)
+	for range tries {
+		if w.awaitNoMerges(ctx); w.copyOnce(ctx, atLargeWrites) || ctx.Err() != nil {
+			return
+		}
+		w.emptyCopy(ctx, w.guests[copyGuest])
+	}
+	w.fail(errors.New("no write of the copy has bypassed the log: adapt copyRange to the agent's rules"))
+}
+
+func (w *workload) copyOnce(ctx context.Context, atLargeWrites func()) (bypassed bool) {
 	w.say("a copy begins")
-	bypassed := false
 	for n := 0; n < copySteps-1 && ctx.Err() == nil; n++ {
 		if n == 1 {
 			atLargeWrites()
@@ -126,9 +135,7 @@ func (w *workload) copyImage(ctx context.Context, atLargeWrites func()) {
 			bypassed = bypassed || len(intents) > 0
 		}
 	}
-	if !bypassed {
-		w.fail(errors.New("no write of the copy has bypassed the log: adapt copyRange to the agent's rules"))
-	}
+	return bypassed
 }
 
 func (w *workload) awaitNoMerges(ctx context.Context) {

@@ -16,8 +16,8 @@ import (
 	"trinas/test/lab/blockdev"
 )
 
-// siteDeviceBytes is the size of each node's device. Its data stays in the page cache.
-const siteDeviceBytes = 3 << 30
+// siteDeviceBytes is the size of each node's device. It is a sparse file, whose data stays in the page cache.
+const siteDeviceBytes = 12 << 30
 
 // site is one system on its nodes, each with its own port and its own device.
 type site struct {
@@ -47,7 +47,7 @@ func (s *site) open(ctx context.Context, set settings, kind siteKind, number int
 		return err
 	}
 	s.lab, err = lab.Open(ctx, lab.Options{Binary: cmp.Or(kind.binary, set.binary), Dir: set.dir, Nodes: nodes, Name: fmt.Sprint("o", number),
-		Witness: kind.witness, RuntimeDir: s.tmpfs, Config: "[log]\nlimit = \"256MiB\"\nsegment = \"16MiB\"\n"})
+		Witness: kind.witness, RuntimeDir: s.tmpfs})
 	if err != nil {
 		return err
 	}
@@ -89,6 +89,7 @@ func (s *site) startLocal(ctx context.Context, name string) error {
 	node := s.lab.Nodes[0]
 	local := &system{name: name, host: node.Host, prepare: func(context.Context, bool) error { return nil }}
 	local.qemuURL = func(image string) string { return filepath.Join(node.DataDir(), image) }
+	local.cachedURL = local.qemuURL
 	local.create = func(ctx context.Context, image string, sizeBytes int64) ([]string, error) {
 		_, err := local.output(ctx, "truncate", "-s", fmt.Sprint(sizeBytes), local.qemuURL(image))
 		return []string{"--direct=1", "--filename=" + local.qemuURL(image)}, err

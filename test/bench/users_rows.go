@@ -10,7 +10,7 @@ import (
 )
 
 // quietPause is the time between a quiet guest's writes, before it is slowed down.
-const quietPause = 100 * time.Millisecond
+const quietPause = 25 * time.Millisecond
 
 // usersRow is one workload. It has a figure, and a line in the table, for each of its units.
 type usersRow struct {
@@ -28,8 +28,12 @@ func (b *usersBench) rows() []usersRow {
 		b.guestRow("dpkg", []string{"ms for a package"}, "ms", "packages"),
 	}
 	rows = append(rows, b.crystalRows("write", slowed)...)
-	rows = append(rows, usersRow{name: "Copy with unlimited ports", hardware: hardware{b.slow, true}, measure: copyBesideQuietGuest,
-		units: []string{"MB/s", "flushes per MiB", "a quiet guest's mean wait in ms", "its longest wait in ms"}})
+	fastPorts := hardware{b.slow, true}
+	overwrites := b.crystalRows("write", fastPorts)[0]
+	overwrites.name = "Overwrites with unlimited ports"
+	copyUnits := []string{"MB/s", "flushes per MiB", "a quiet guest's mean wait in ms", "its longest wait in ms"}
+	rows = append(rows, usersRow{name: "Copy", hardware: slowed, measure: copyBesideQuietGuest, units: copyUnits},
+		usersRow{name: "Copy with unlimited ports", hardware: fastPorts, measure: copyBesideQuietGuest, units: copyUnits}, overwrites)
 	// trinas reads from its own node's memory, so slower ports would slow down only Ceph.
 	return append(rows, b.crystalRows("read", hardware{slow: 1})...)
 }
@@ -52,12 +56,15 @@ func (b *usersBench) crystalRows(direction string, h hardware) (rows []usersRow)
 
 // runPattern returns the requests per second.
 func (b *usersBench) runPattern(ctx context.Context, s *usersSite, cache string, j job) (float64, error) {
+	reads := strings.HasSuffix(j.mode, "read")
+	if reads && s.local { // the others read from memory too
+		cache = cacheWriteback
+	}
 	disk, err := s.attach(ctx, s.data, cache)
 	if err != nil {
 		return 0, err
 	}
 	defer disk.close()
-	reads := strings.HasSuffix(j.mode, "read")
 	if reads && !s.dataCached { // an OSD caches only what it has read
 		if _, err := s.guests[0].fio(ctx, time.Hour, disk.pass(job{"read", 1 << 20, 8})); err != nil {
 			return 0, err

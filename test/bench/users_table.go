@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 )
@@ -12,7 +13,8 @@ func printConditions(out io.Writer, s settings) {
 	describe := func(h hardware) string {
 		return fmt.Sprintf("%d ms for a flush, %d MB/s, and ports of %d Mbit/s", h.ssd().Flush.Milliseconds(), h.ssd().BytesPerSecond/1e6, gigabitMbit/h.slow)
 	}
-	fmt.Fprintf(out, "%s, %s. One run for each cell; timed runs take %g s.\n", time.Now().Format(time.DateOnly), describeMachine(), s.seconds)
+	fmt.Fprintf(out, "%s, %s. Each cell has the median and the range of %d rounds; timed runs take %g s.\n",
+		time.Now().Format(time.DateOnly), describeMachine(), s.rounds, s.seconds)
 	fmt.Fprintf(out, "The SSDs and ports are modelled: %s.\n", describe(hardware{slow: 1}))
 	if s.slow > 1 {
 		fmt.Fprintf(out, "Rows that are slowed %d times have %s.\n", s.slow, describe(hardware{slow: s.slow}))
@@ -20,8 +22,50 @@ func printConditions(out io.Writer, s settings) {
 	fmt.Fprint(out, "All figures are as measured, and none is scaled.\n\n")
 }
 
+type cellFunc func(usersRow, column) ([]float64, error)
+
+// cell has a column's figures for one row, by unit and round.
+type cell struct {
+	figures [][]float64
+	err     error // of a round; no further one is made
+}
+
+// measureRow lets the columns take turns, because a machine's speed drifts.
+func measureRow(r usersRow, columns []column, rounds int, measure cellFunc) []cell {
+	cells := make([]cell, len(columns))
+	for i := range cells {
+		cells[i].figures = make([][]float64, len(r.units))
+	}
+	for range rounds {
+		for i, c := range columns {
+			if cells[i].err != nil {
+				continue
+			}
+			values, err := measure(r, c)
+			if cells[i].err = err; err != nil {
+				continue
+			}
+			for unit := range r.units {
+				cells[i].figures[unit] = append(cells[i].figures[unit], values[unit])
+			}
+		}
+	}
+	return cells
+}
+
+func (c cell) text(unit int) string {
+	if c.err != nil {
+		return "missing"
+	}
+	all := c.figures[unit]
+	if len(all) == 1 {
+		return formatFigure(all[0])
+	}
+	return fmt.Sprintf("%s (%s to %s)", formatFigure(middle(all)), formatFigure(slices.Min(all)), formatFigure(slices.Max(all)))
+}
+
 // printTable prints each row in Markdown as soon as it is measured. The error names the missing cells.
-func printTable(out io.Writer, rows []usersRow, columns []column, measure func(usersRow, column) ([]float64, error)) (missing error) {
+func printTable(out io.Writer, rows []usersRow, columns []column, rounds int, measure cellFunc) (missing error) {
 	fmt.Fprint(out, "| Workload | Slowed |")
 	for _, c := range columns {
 		fmt.Fprintf(out, " %s |", c.title)
@@ -29,17 +73,12 @@ func printTable(out io.Writer, rows []usersRow, columns []column, measure func(u
 	fmt.Fprintf(out, "\n| --- | --- |%s\n", strings.Repeat(" ---: |", len(columns)))
 	for _, r := range rows {
 		lines := make([]string, len(r.units))
-		for _, c := range columns {
-			values, err := measure(r, c)
-			if err != nil {
-				missing = errors.Join(missing, fmt.Errorf("missing: %s: %s: %w", r.name, c.title, err))
+		for i, c := range measureRow(r, columns, rounds, measure) {
+			if c.err != nil {
+				missing = errors.Join(missing, fmt.Errorf("missing: %s: %s: %w", r.name, columns[i].title, c.err))
 			}
-			for i := range lines {
-				text := "missing"
-				if err == nil {
-					text = formatFigure(values[i])
-				}
-				lines[i] += " " + text + " |"
+			for unit := range lines {
+				lines[unit] += " " + c.text(unit) + " |"
 			}
 		}
 		slowed := "no"

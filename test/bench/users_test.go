@@ -39,7 +39,7 @@ func TestPrintTable_FailedCell(t *testing.T) {
 		{name: "read", units: []string{"IOPS"}, hardware: hardware{slow: 1}},
 	}
 	var out strings.Builder
-	err := printTable(&out, rows, []column{{title: "A"}, {title: "B"}}, func(r usersRow, c column) ([]float64, error) {
+	err := printTable(&out, rows, []column{{title: "A"}, {title: "B"}}, 1, func(r usersRow, c column) ([]float64, error) {
 		if r.name == "copy" && c.title == "A" {
 			return nil, errors.New("no disk")
 		}
@@ -52,6 +52,20 @@ func TestPrintTable_FailedCell(t *testing.T) {
 | read, IOPS | no | 123 | 123 |
 `
 	if out.String() != want || err == nil || err.Error() != "missing: copy: A: no disk" {
+		t.Errorf("%v\n%s", err, &out)
+	}
+}
+
+// Goal: the columns take turns, and a cell has the median and the range of its rounds.
+func TestPrintTable_Rounds(t *testing.T) {
+	figures := []float64{30, 500, 10, 300, 20, 100}
+	var out strings.Builder
+	err := printTable(&out, []usersRow{{name: "read", units: []string{"IOPS"}}}, []column{{title: "A"}, {title: "B"}}, 3,
+		func(usersRow, column) (values []float64, _ error) {
+			values, figures = figures[:1], figures[1:]
+			return values, nil
+		})
+	if want := "| read, IOPS | no | 20.0 (10.0 to 30.0) | 300 (100 to 500) |\n"; err != nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("%v\n%s", err, &out)
 	}
 }

@@ -14,7 +14,7 @@ import (
 func TestPage_LargeCluster(t *testing.T) {
 	tab, api, server := openPage(t, largeCluster())
 
-	tab.Expect("#health", "Critical", "No node may fail", "1 problem needs attention", "guests on n2 wait", "Next step: start n3", "1 of 3", "48,139")
+	tab.Expect("#health", "Critical", "Tolerates no failure", "1 problem needs attention", "guests on n2 wait", "Next step: start n3", "1 of 3", "48,139")
 	tab.Expect("#volumes", "900 GiB of 1000 GiB used (90%)", "100 GiB free", "32× capacity", "+8.0 GiB/day", "Full in 12 days",
 		"Resync of n2 25% of 4.0 GiB, 90 s left", "3.0 GiB, 5 min behind", "Failed input/output error",
 		"2 layers and 64 MiB left", "The merge is waiting: the volume is out of space")

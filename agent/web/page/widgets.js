@@ -36,8 +36,8 @@ export const command = (text) => html("code", { class: "command" }, text);
 
 // redundancy says how many nodes may fail.
 export function redundancy(margin) {
-  if (!margin.may_fail) return alarm("No node may fail", "warn");
-  return badge(margin.may_fail === 1 ? "One node may fail" : `${margin.may_fail} nodes may fail`, "good");
+  if (!margin.may_fail) return alarm("Tolerates no failure", "warn");
+  return badge(margin.may_fail === 1 ? "Tolerates one failure" : `Tolerates ${margin.may_fail} failures`, "good");
 }
 
 // fact is one entry of a list with the class "facts".

@@ -52,7 +52,7 @@ func TestWeb_Browser(t *testing.T) {
 	o.checkFull()
 
 	o.must(o.agents[2].Stop())
-	o.tab.Expect("#health", "Warning", "No node may fail", "node n3 is unreachable", "Next step: start it", "2 of 3", "4 of 6")
+	o.tab.Expect("#health", "Warning", "Tolerates no failure", "node n3 is unreachable", "Next step: start it", "2 of 3", "4 of 6")
 	o.tab.Expect("#volumes", "n3 secondary Outdated")
 	o.tab.Expect("#guests", "n3 is unreachable")
 	o.tab.Expect("#events", "The connection to n3 was lost: its port is closed", "Node n3 is unreachable at ", "No answer from n3")
@@ -88,15 +88,15 @@ func writeData(ctx context.Context, m *agenttest.Mount, file []byte, mebibytes i
 	return err
 }
 
-// createGuests creates two volumes, a backup, a template with a clone, and five running guests.
+// createGuests creates two volumes, an ISO image, a template with a clone, and five running guests.
 func (o *office) createGuests() {
 	ctx, a := o.Context(), o.agents[0]
-	for _, name := range []string{"vms", "backup"} {
+	for _, name := range []string{"vms", "media"} {
 		_, err := a.CreateVolume(ctx, name, 3)
 		o.must(err)
 	}
-	backup := a.Mount(o.T, "backup")
-	o.must(writeData(ctx, backup, backup.CreateFile(o.T, "dump/vzdump-qemu-100.vma.zst", 0), 24))
+	media := a.Mount(o.T, "media")
+	o.must(writeData(ctx, media, media.CreateFile(o.T, "template/iso/debian.iso", 0), 24))
 	for n, mebibytes := range []int{24, 8, 12, 16, 4} {
 		m := o.agents[n%2].Mount(o.T, "vms")
 		file := m.CreateFile(o.T, agenttest.ImagePath(100+n, 0), uint64(mebibytes)<<22)
@@ -116,7 +116,7 @@ func (o *office) createGuests() {
 	m, template := a.Mount(o.T, "vms"), "images/900/base-900-disk-0.raw"
 	o.must(writeData(ctx, m, m.CreateFile(o.T, template, 32<<20), 8))
 	o.must(a.CloneImage(ctx, "vms", template, "", agenttest.ImagePath(101, 1)))
-	for name, quota := range map[string]uint64{"vms": 256 << 20, "backup": 32 << 20} {
+	for name, quota := range map[string]uint64{"vms": 256 << 20, "media": 32 << 20} {
 		agenttest.WaitFor(o.T, a.Client, "a quota", func(control.Status) bool { return a.SetQuota(ctx, name, quota, false) == nil })
 	}
 }
@@ -141,7 +141,7 @@ func (o *office) checkHealthy() {
 		return err == nil && len(top.History.Time) >= samples
 	})
 	o.logIn()
-	o.tab.Expect("#health", "Healthy", "One node may fail", "3 of 3", "6 of 6")
+	o.tab.Expect("#health", "Healthy", "Tolerates one failure", "3 of 3", "6 of 6")
 	o.tab.Expect("#volumes", "of 256 MiB used", "24 MiB of 32 MiB used (75%)", "Provisioned 320 MiB", "needs a day of history")
 	o.tab.Expect("#guests", "100 postgres n1", "101 web n2", "Mean latency")
 	o.tab.Expect("#images", "7 images, 2 snapshots", "clone of base-900-disk-0.raw", "100 postgres")
@@ -159,16 +159,16 @@ func (o *office) checkHealthy() {
 }
 
 func (o *office) checkFull() {
-	m := o.agents[0].Mount(o.T, "backup")
-	if err := writeData(o.Context(), m, m.CreateFile(o.T, "dump/vzdump-qemu-101.vma.zst", 0), 64); err == nil {
+	m := o.agents[0].Mount(o.T, "media")
+	if err := writeData(o.Context(), m, m.CreateFile(o.T, "template/iso/windows.iso", 0), 64); err == nil {
 		o.Fatal("the volume took more than its quota")
 	}
 	o.logIn()
-	o.tab.Expect("#problems", "backup", "Next step: ")
-	o.tab.Expect("#volumes", "backup Full", "Full now")
+	o.tab.Expect("#problems", "media", "Next step: ")
+	o.tab.Expect("#volumes", "media Full", "Full now")
 	o.tab.Expect("#guests", "postgres")
 	o.photograph("full")
-	o.must(o.agents[0].SetQuota(o.Context(), "backup", 64<<20, false))
+	o.must(o.agents[0].SetQuota(o.Context(), "media", 64<<20, false))
 	if o.pictures != "" {
 		o.tab.Expect("#verdict", "Healthy")
 	}

@@ -188,7 +188,7 @@ func mentions(page string) (names, paths []string) {
 // isDesignPage reports whether a page is written for developers. The manual for admins is not.
 func isDesignPage(name string) bool {
 	return path.Base(name) == "DESIGN.md" || path.Base(name) == "README.md" && name != "/README.md" ||
-		name == "/docs/architecture.md" || name == "/docs/contributing.md" || name == "/docs/counters.md"
+		name == "/docs/architecture.md" || name == "/docs/contributing.md"
 }
 
 // Goal: the Go names, files and directories that the design pages mention in backquotes exist.

@@ -130,7 +130,7 @@ next_steps() {
     echo "To start the agent, or to restart it after an upgrade:"
     echo "    systemd-sysusers && systemctl daemon-reload && journalctl --update-catalog"
     echo "    trinas data-dir share && systemctl restart trinas-pve.socket trinas-alert.socket"
-    echo "    systemctl enable --now trinas.socket trinas-pve.socket trinas-ha && systemctl restart trinas"
+    echo "    systemctl enable --now trinas.socket trinas-pve.socket trinas-ha trinas-test-clean.timer && systemctl restart trinas"
     echo "On Proxmox, also load the plugin:"
     echo "    systemctl try-reload-or-restart pvedaemon pveproxy pvestatd pvescheduler pve-ha-lrm"
 }

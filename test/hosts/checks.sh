@@ -202,7 +202,7 @@ zfs_space() {
     eventually zfs destroy rpool/data/vm-100-disk-0
 }
 
-# replace_disks follows docs/replace-disk.md and docs/pools.md.
+# replace_disks follows docs/replace-disk.md.
 replace_disks() {
     refuses 'umount --lazy' trinas prepare /dev/nvme0n4 --yes
     systemctl stop trinas.socket trinas.service

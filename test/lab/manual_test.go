@@ -158,7 +158,7 @@ func TestManual(t *testing.T) {
 	r.must(f.Write(r.ctx, r.content(0), 0))
 	f.Close()
 
-	for _, page := range []string{"reboot.md", "nodes.md", "replace-disk.md", "move-data.md"} {
+	for _, page := range []string{"power.md", "nodes.md", "replace-disk.md"} {
 		r.follow(readManual(t, page))
 	}
 	r.stopNodes(n2, n3)

@@ -52,8 +52,8 @@ mount that hangs, unless FILE is there. If this node's agent hangs or does not r
 covers only this node.
 
 The archive has no keys, tokens, passwords, guests' configurations or contents of files in volumes.
-It does have addresses, and the names of nodes, volumes, images and guests. The manual's page
-report.md lists its files.
+It does have addresses, and the names of nodes, volumes, images and guests. The archive's index.txt
+lists its files.
 
 The exit status is 0 if the archive was written, even if parts are missing.`,
 		Example: `  trinas report

@@ -91,7 +91,7 @@ func GapsText(gaps []Gap) string {
 func (a *Archive) index() Part {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Report of trinas %s, written on %s at %s.\n", a.Version, a.Node, a.Time.Format(time.RFC3339))
-	fmt.Fprintf(&b, "Values that may be secret are replaced by %s. The manual's page report.md describes the files.\n\n", removed)
+	fmt.Fprintf(&b, "Values that may be secret are replaced by %s.\n\n", removed)
 	fmt.Fprintf(&b, "%s\nFiles, with their sizes in bytes:\n", GapsText(a.Gaps()))
 	for _, p := range a.parts {
 		if p.Text != "" {

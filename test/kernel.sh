@@ -1,6 +1,6 @@
 #!/bin/sh
 # kernel.sh FOLDER: makes FOLDER with Debian's kernel for virtual machines (vmlinuz, lib/modules), which
-# the scenario with a QEMU guest boots.
+# the emulated guests of the tests boot.
 #
 # The package is unpacked and not installed: a kernel that is installed is what this machine would boot
 # the next time.
@@ -10,7 +10,7 @@ PATH=$PATH:/usr/sbin:/sbin # depmod
 folder=$1
 meta=linux-image-cloud-amd64
 if [ "$(dpkg --print-architecture)" != amd64 ]; then
-    echo "left out: a kernel for scenario vm, which is for amd64 only" >&2
+    echo "left out: the kernel of the emulated guests, which is for amd64 only" >&2
     exit 0
 fi
 

@@ -9,7 +9,7 @@ import (
 )
 
 // Modules returns the files of kernel modules and of all they need, in the order to load them. dir holds one
-// kernel's folder, as /lib/modules does.
+// kernel's folder, as /lib/modules does. A module that is built in has no file.
 func Modules(dir string, names []string) ([]string, error) {
 	found, err := filepath.Glob(filepath.Join(dir, "*", "modules.dep"))
 	if err != nil || len(found) != 1 {
@@ -19,8 +19,12 @@ func Modules(dir string, names []string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	builtIn, _ := os.ReadFile(filepath.Join(filepath.Dir(found[0]), "modules.builtin")) // it may be missing
 	var files []string
 	for _, name := range names {
+		if strings.Contains(string(builtIn), "/"+name+".ko\n") {
+			continue
+		}
 		var needs []string
 		for line := range strings.Lines(string(b)) { // kernel/fs/nfs/nfsv3.ko: kernel/fs/nfs/nfs.ko ...
 			file, others, ok := strings.Cut(strings.TrimSpace(line), ":")

@@ -85,7 +85,7 @@ func measureOrdinary(ctx context.Context, s settings) (f *figures, err error) {
 		}
 		for _, each := range runs {
 			if len(each) > 0 {
-				f.Long = append(f.Long, medianBy(each, func(t trial) float64 { return t.Value }))
+				f.Long = append(f.Long, medianTrial(each))
 			}
 		}
 	}

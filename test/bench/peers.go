@@ -149,7 +149,10 @@ func (b *peerBench) compare(ctx context.Context, p peerPattern) (peerRow, error)
 		}
 	}
 	for _, r := range runs {
-		row.Results = append(row.Results, medianBy(r, func(r peerResult) float64 { return r.PerSecond }))
+		median := medianBy(r, func(r peerResult) float64 { return r.PerSecond })
+		median.Settled = spreadBy(r, func(r peerResult) float64 { return r.SettledPerSecond })
+		median.P99 = spreadBy(r, func(r peerResult) float64 { return r.P99Millis })
+		row.Results = append(row.Results, median)
 	}
 	return row, nil
 }

@@ -19,6 +19,8 @@ type fairnessRow struct {
 	QuietBeside    float64 `json:"quiet_per_second_beside"`
 	BusyAlone      float64 `json:"busy_per_second_alone"`
 	BusyBeside     float64 `json:"busy_per_second_beside"`
+
+	P99Beside spread `json:"quiet_p99_beside_rounds"` // of all rounds, in the median run only
 }
 
 const (
@@ -104,6 +106,7 @@ func (b *peerBench) fairness(ctx context.Context) (rows []fairnessRow, err error
 			alone := slices.MinFunc(r, func(a, b fairnessRow) int { return cmp.Compare(a.QuietP99Alone, b.QuietP99Alone) })
 			row.QuietP99Alone, row.QuietAlone = alone.QuietP99Alone, alone.QuietAlone
 			row.BusyAlone, row.BusyBeside = ofBusy.BusyAlone, ofBusy.BusyBeside
+			row.P99Beside = spreadBy(r, func(r fairnessRow) float64 { return r.QuietP99Beside })
 			rows = append(rows, row)
 		}
 	}

@@ -24,6 +24,10 @@ type peerResult struct {
 	CPUMicros        float64 `json:"cpu_microseconds_per_request"`
 	DiskFactor       float64 `json:"disk_bytes_per_request_byte"`
 	ResidentBytes    int64   `json:"resident_bytes"`
+
+	// Of all rounds, in the median run only.
+	Settled spread `json:"settled_rounds"`
+	P99     spread `json:"p99_rounds"`
 }
 
 func (r peerRow) ours() peerResult { return r.Results[0] }
@@ -37,8 +41,8 @@ func (f *figures) printPeers(out io.Writer) {
 	for _, row := range f.Peers {
 		name, goal := row.Pattern, goalText(row.Goal)
 		for _, r := range row.Results {
-			fmt.Fprintf(w, "%s\t%s\t%.0f\t%.2f\t%s\t%.0f\t%.2f\t%.2f\t%.0f\t%.1f\t%d\n", name, r.System, r.PerSecond, r.PerSecond/row.ceph().PerSecond, goal,
-				r.SettledPerSecond, r.SettledPerSecond/row.ceph().SettledPerSecond, r.P99Millis, r.CPUMicros, r.DiskFactor, r.ResidentBytes>>20)
+			fmt.Fprintf(w, "%s\t%s\t%.0f\t%.2f\t%s\t%s\t%.2f\t%s\t%.0f\t%.1f\t%d\n", name, r.System, r.PerSecond, r.PerSecond/row.ceph().PerSecond, goal,
+				r.Settled, r.Settled.Median/row.ceph().Settled.Median, r.P99, r.CPUMicros, r.DiskFactor, r.ResidentBytes>>20)
 			name, goal = "", ""
 		}
 	}
@@ -46,7 +50,7 @@ func (f *figures) printPeers(out io.Writer) {
 		fmt.Fprintf(w, "\nbusy guest\tsystem\tquiet p99 ms\tbeside\tratio (at most %d)\tquiet IOPS\tbeside\tbusy IOPS\tbeside\tratio (at least %.1f)\n", fairP99Goal, fairBusyGoal)
 	}
 	for _, r := range f.Fairness {
-		fmt.Fprintf(w, "%s\t%s\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t%.0f\t%.0f\t%.2f\n", r.Busy, r.System, r.QuietP99Alone, r.QuietP99Beside, r.p99Ratio(),
+		fmt.Fprintf(w, "%s\t%s\t%.2f\t%s\t%.1f\t%.0f\t%.0f\t%.0f\t%.0f\t%.2f\n", r.Busy, r.System, r.QuietP99Alone, r.P99Beside, r.p99Ratio(),
 			r.QuietAlone, r.QuietBeside, r.BusyAlone, r.BusyBeside, r.busyRatio())
 	}
 	w.Flush()

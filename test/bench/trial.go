@@ -15,6 +15,15 @@ type trial struct {
 	NoGoal bool    `json:"no_goal,omitempty"` // the value is only reported
 	Unit   string  `json:"unit"`              // "": a ratio
 	Detail string  `json:"detail"`
+	Rounds *spread `json:"rounds,omitempty"` // of Value; nil after a single run
+}
+
+// medianTrial returns the median of a trial's rounds, with their range.
+func medianTrial(rounds []trial) trial {
+	value := func(t trial) float64 { return t.Value }
+	median := medianBy(rounds, value)
+	median.Rounds = new(spreadBy(rounds, value))
+	return median
 }
 
 func (t trial) met() bool {
@@ -45,7 +54,11 @@ func printTrials(out io.Writer, trials []trial) {
 		case !t.met():
 			verdict = "MISSED"
 		}
-		fmt.Fprintf(w, "%s\t%.2f%s\t%s\t%s\t%s\n", t.Name, t.Value, t.Unit, t.goalText(), verdict, t.Detail)
+		value := fmt.Sprintf("%.2f", t.Value)
+		if t.Rounds != nil {
+			value = t.Rounds.String()
+		}
+		fmt.Fprintf(w, "%s\t%s%s\t%s\t%s\t%s\n", t.Name, value, t.Unit, t.goalText(), verdict, t.Detail)
 	}
 	w.Flush()
 }

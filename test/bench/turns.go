@@ -101,7 +101,7 @@ func takeTurns(ctx context.Context, s settings, out io.Writer) (err error) {
 		}
 		rivals = append(rivals, r)
 	}
-	fmt.Fprintf(out, "%d turns of %s each; speed is the median of the turns' ratios to the first program's\n%-40s%10s%7s%8s  program\n",
+	fmt.Fprintf(out, "%d turns of %s each; speed is the median of the turns' ratios to the first program's\n%-40s%10s%21s%8s  program\n",
 		s.rounds, turnTime, "", "per s", "speed", "CPU µs")
 	for _, k := range works() {
 		if !s.pattern.MatchString(k.name) {
@@ -129,14 +129,12 @@ func takeTurns(ctx context.Context, s settings, out io.Writer) (err error) {
 				sum.requests += t.requests
 				sum.cpu += t.cpu
 			}
-			fmt.Fprintf(out, "%-40s%10.0f%7.2f%8.0f  %s\n", k.name, middle(speeds), middle(ratios),
+			fmt.Fprintf(out, "%-40s%10.0f%21s%8.0f  %s\n", k.name, middle(speeds), spreadOf(ratios),
 				float64(sum.cpu.Microseconds())/float64(sum.requests), r.binary)
 		}
 	}
 	return nil
 }
-
-func middle(all []float64) float64 { return medianBy(all, func(f float64) float64 { return f }) }
 
 func startRival(ctx context.Context, s settings, binary, name string) (r *rival, err error) {
 	r = &rival{binary: binary, data: make([]byte, 1<<20)}

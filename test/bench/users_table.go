@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 )
@@ -57,11 +56,7 @@ func (c cell) text(unit int) string {
 	if c.err != nil {
 		return "missing"
 	}
-	all := c.figures[unit]
-	if len(all) == 1 {
-		return formatFigure(all[0])
-	}
-	return fmt.Sprintf("%s (%s to %s)", formatFigure(middle(all)), formatFigure(slices.Min(all)), formatFigure(slices.Max(all)))
+	return spreadOf(c.figures[unit]).String()
 }
 
 // printTable prints each row in Markdown as soon as it is measured. The error names the missing cells.
@@ -90,14 +85,4 @@ func printTable(out io.Writer, rows []usersRow, columns []column, rounds int, me
 		}
 	}
 	return missing
-}
-
-func formatFigure(value float64) string {
-	switch {
-	case value < 10:
-		return fmt.Sprintf("%.2f", value)
-	case value < 100:
-		return fmt.Sprintf("%.1f", value)
-	}
-	return fmt.Sprintf("%.0f", value)
 }

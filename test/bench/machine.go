@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"trinas/test/internal/wait"
 )
 
 // machineUse is what the whole machine has used since it started. Unlike the counters of a process,
@@ -75,7 +77,7 @@ func finishBackgroundWrites(ctx context.Context, dir string) (busy time.Duration
 	busy = time.Since(began)
 	use, err = readMachineUse(dir)
 	for idle, last := 0, use; idle < idleSteps && err == nil; {
-		if err = sleep(ctx, idleStep); err != nil {
+		if err = wait.Sleep(ctx, idleStep); err != nil {
 			break
 		}
 		var now machineUse

@@ -11,6 +11,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/replica"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -198,16 +199,7 @@ func during(ctx context.Context, images *lab.Images, w lab.Workload, do func() e
 
 // writeFor runs a workload for a fixed time.
 func writeFor(ctx context.Context, images *lab.Images, w lab.Workload, length time.Duration) (loaded, error) {
-	return during(ctx, images, w, func() error { return sleep(ctx, length) })
-}
-
-func sleep(ctx context.Context, length time.Duration) error {
-	select {
-	case <-time.After(length):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return during(ctx, images, w, func() error { return wait.Sleep(ctx, length) })
 }
 
 // poll evaluates a condition every scalePoll, and reports whether it came true within the timeout.
@@ -216,7 +208,7 @@ func poll(ctx context.Context, timeout time.Duration, holds func() (bool, error)
 		if ok, err := holds(); ok || err != nil {
 			return ok, err
 		}
-		if err := sleep(ctx, scalePoll); err != nil {
+		if err := wait.Sleep(ctx, scalePoll); err != nil {
 			return false, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -34,7 +35,7 @@ func (b *scaleBench) busyLink(ctx context.Context, c *cluster, rate string) erro
 	}
 	length := b.scaledTime(20 * time.Second)
 	before := c.countEvents("primary", "link-fallback")
-	mib, err := c.saturate(ctx, func() error { return sleep(ctx, length) })
+	mib, err := c.saturate(ctx, func() error { return wait.Sleep(ctx, length) })
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -159,7 +160,7 @@ func (b *scaleBench) mirrorAge(ctx context.Context, s *sites, name string, spanB
 	beside, err := during(ctx, s.images, guests, func() error {
 		for began := time.Now(); time.Since(began) < b.scaledTime(4*time.Minute); {
 			all, err := agent.Mirrors(ctx)
-			if err = errors.Join(err, sleep(ctx, time.Second/2)); err != nil {
+			if err = errors.Join(err, wait.Sleep(ctx, time.Second/2)); err != nil {
 				return err
 			}
 			for _, g := range all.Mirrors[0].Guests {

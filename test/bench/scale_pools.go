@@ -13,6 +13,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/replica"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -149,7 +150,7 @@ type poolWatch struct {
 
 func (w *poolWatch) run(ctx context.Context, c *cluster, length time.Duration) error {
 	for began := time.Now(); time.Since(began) < length; w.looks++ {
-		if err := sleep(ctx, 500*time.Millisecond); err != nil {
+		if err := wait.Sleep(ctx, 500*time.Millisecond); err != nil {
 			return err
 		}
 		st, err := c.Nodes[w.looks%len(c.Nodes)].Status(ctx)

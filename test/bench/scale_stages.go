@@ -15,6 +15,7 @@ import (
 	"github.com/google/pprof/profile"
 
 	"trinas/agent/control"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -84,7 +85,7 @@ func (b *scaleBench) profileWrites(ctx context.Context, c *cluster, load stageLo
 		return profiles, 0, err
 	}
 	defer startWrites(ctx, c, disk, load)()
-	if err := sleep(ctx, b.scaledTime(3*time.Second)); err != nil {
+	if err := wait.Sleep(ctx, b.scaledTime(3*time.Second)); err != nil {
 		return profiles, 0, err
 	}
 	var errs [4]error

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -113,10 +114,8 @@ func (t *trial) bootApart(ctx context.Context) error {
 		return err
 	}
 	report("n1 boots alone: logins and the web interface after", time.Since(began), 20*time.Second)
-	select {
-	case <-time.After(time.Until(began.Add(bootGap))):
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := wait.Sleep(ctx, time.Until(began.Add(bootGap))); err != nil {
+		return err
 	}
 	began = time.Now()
 	if err := t.bootOthers(ctx, t.nodes); err != nil {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -149,10 +150,8 @@ func (s *site) poll(ctx context.Context, holds func() error) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, time.Second) != nil {
 			return errors.Join(ctx.Err(), err)
-		case <-time.After(time.Second):
 		}
 	}
 	return s.err

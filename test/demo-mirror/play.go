@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"trinas/replica/text"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 	"trinas/test/lab/records"
 	"trinas/test/lab/vm"
@@ -133,13 +134,6 @@ func (d *demo) stop() (records.Said, error) {
 	return said, said.Fault()
 }
 
-func sleep(ctx context.Context, length time.Duration) {
-	select {
-	case <-time.After(length):
-	case <-ctx.Done():
-	}
-}
-
 func (d *demo) mirror(ctx context.Context) error {
 	began := time.Now()
 	if err := d.far.Mirror(ctx, d.office[0], []string{volume}, "--every", d.every.String()); err != nil {
@@ -157,7 +151,7 @@ func (d *demo) mirror(ctx context.Context) error {
 	second, err := d.far.MirrorStatus(ctx)
 	d.figure("sent to the far site: first copy", "%s in %.1f s", text.Bytes(first.ReceivedBytes), took.Seconds())
 	d.figure("sent to the far site: second copy", "%s", text.Bytes(second.ReceivedBytes-first.ReceivedBytes))
-	sleep(ctx, d.every/2)
+	_ = wait.Sleep(ctx, d.every/2)
 	return errors.Join(err, d.trinas(ctx, d.far, "mirror", "status"))
 }
 
@@ -215,7 +209,7 @@ func (d *demo) bringBack(ctx context.Context) (err error) {
 	if err := n1.AwaitCopies(ctx, 1, began); err != nil {
 		return err
 	}
-	sleep(ctx, 2*time.Second)
+	_ = wait.Sleep(ctx, 2*time.Second)
 	before, err := d.stop()
 	stopped := time.Now()
 	if _, failure := d.far.CLI(ctx, "image", "deactivate", volume, disk); err != nil || failure != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 	"trinas/test/lab/vm"
 	"trinas/test/qmstandin"
@@ -20,7 +21,7 @@ import (
 // runTestGuest lets the stand-in for qm start a real QEMU. That guest's agent then answers for it.
 func (d *demo) runTestGuest(ctx context.Context, proxmox string) error {
 	var vmid string
-	for ; vmid == ""; sleep(ctx, lab.PollInterval) {
+	for ; vmid == ""; _ = wait.Sleep(ctx, lab.PollInterval) {
 		if ctx.Err() != nil {
 			return errors.New("no guest was started")
 		}
@@ -35,7 +36,7 @@ func (d *demo) runTestGuest(ctx context.Context, proxmox string) error {
 	if err != nil {
 		return err
 	}
-	for ; ping(agent) != nil; sleep(ctx, lab.PollInterval) {
+	for ; ping(agent) != nil; _ = wait.Sleep(ctx, lab.PollInterval) {
 		if ctx.Err() != nil {
 			return errors.New("the guest's agent has not answered")
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/replica"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -209,10 +210,8 @@ func (p *play) killPrimary(ctx context.Context) error {
 	p.say("%s is primary, %v after the kill", primary, p.report.newPrimary.Round(time.Millisecond))
 	_ = victim.Wait(ctx) // "signal: killed", and the next line wants it gone
 
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(time.Until(killed.Add(downTime))):
+	if err := wait.Sleep(ctx, time.Until(killed.Add(downTime))); err != nil {
+		return err
 	}
 	if state, err := watcher.ReplicaState(ctx, volume, victim.Name); err != nil || state == replica.UpToDate {
 		return fmt.Errorf("%s has been dead for %v and its replica is still reported as %q (%w)",
@@ -273,10 +272,8 @@ func (p *play) stopPrimary(ctx context.Context) error {
 	}
 	p.say("%s was told to stop and ended %v later; %s is primary", victim.Name,
 		ended.Sub(stopped).Round(time.Millisecond), primary)
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(settleTime):
+	if err := wait.Sleep(ctx, settleTime); err != nil {
+		return err
 	}
 	p.report.phase("handed over", stopped, time.Now(), victim, 200*time.Millisecond)
 	if err := victim.Start(ctx); err != nil {

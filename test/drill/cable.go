@@ -10,6 +10,7 @@ import (
 
 	"trinas/agent/drill"
 	"trinas/replica"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -83,10 +84,7 @@ func cable(ctx context.Context, l *lab.Lab, writers []*lab.Writer, victim int) (
 	if err := l.Cut(ctx, l.Servers()[victim]); err != nil {
 		return 0, err
 	}
-	select {
-	case <-time.After(cableTime):
-	case <-ctx.Done():
-	}
+	_ = wait.Sleep(ctx, cableTime)
 	if err := l.Heal(ctx, l.Servers()[victim]); err != nil {
 		return 0, err
 	}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 	"trinas/test/lab/relay"
 )
@@ -194,10 +195,8 @@ func (e *events) begin(ctx context.Context, interval time.Duration) {
 	go func() {
 		defer close(e.done)
 		for turn := 0; ; turn++ {
-			select {
-			case <-ctx.Done():
+			if wait.Sleep(ctx, interval) != nil {
 				return
-			case <-time.After(interval):
 			}
 			// One that has begun ends as it should, also when the scenario does.
 			if err := e.disturb(context.WithoutCancel(ctx), turn); err != nil {

@@ -16,6 +16,7 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/drill"
 	"trinas/nfsgw/nfs3"
+	"trinas/test/internal/wait"
 )
 
 // startTimeout is how long an agent may take from its start until it answers on its socket. It is no goal: this
@@ -202,9 +203,7 @@ func (n *Node) Supervise(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		select {
-		case <-time.After(restartPause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, restartPause) != nil {
 			return nil
 		}
 		if err := n.Start(ctx); err != nil && ctx.Err() == nil {

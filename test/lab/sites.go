@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/test/internal/wait"
 )
 
 // FormSites starts all agents, and makes the last node the cluster "far" and the others the cluster
@@ -60,9 +61,7 @@ func (n *Node) AwaitCopies(ctx context.Context, guests int, after time.Time) err
 			!slices.ContainsFunc(all.Mirrors[0].Guests, func(g control.MirroredGuest) bool { return !g.AsOf.After(after) }) {
 			return nil
 		}
-		select {
-		case <-time.After(5 * PollInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 5*PollInterval) != nil {
 			return fmt.Errorf("node %s: waiting for copies: %w; the last status is %+v (%v)", n.Name, ctx.Err(), all.Mirrors, err)
 		}
 	}

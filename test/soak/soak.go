@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"trinas/replica/text"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 	"trinas/test/lab/vm"
 	"trinas/test/soak/inside"
@@ -241,9 +242,7 @@ func (s *soak) await(ctx context.Context, what string, limit time.Duration, pend
 		if time.Now().After(deadline) {
 			return fmt.Errorf("waited %s in vain for %s: %w", limit, what, err)
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pollInterval) != nil {
 			return fmt.Errorf("interrupted while waiting for %s: %w", what, err)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"trinas/test/internal/wait"
 )
 
 const (
@@ -48,7 +50,7 @@ type disarming struct {
 func readStatus() status { return readJSON[status](pveDir + "ha/manager_status") }
 
 func (h host) crm(ctx context.Context) error {
-	for pause(ctx, time.Second) {
+	for wait.Sleep(ctx, time.Second) == nil {
 		if !quorate() || exists(staleLock) {
 			continue
 		}

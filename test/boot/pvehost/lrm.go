@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/agent/pve"
+	"trinas/test/internal/wait"
 )
 
 const haStopTimeout = time.Minute
@@ -41,7 +42,7 @@ func (h host) lrm(ctx context.Context) error {
 		case ending != "":
 			return nil
 		default:
-			pause(ctx, round/2)
+			_ = wait.Sleep(ctx, round/2)
 		}
 	}
 }
@@ -114,7 +115,7 @@ func (h host) stopForHA(guests []guest) {
 		defer done()
 		h.stopAll(guests, haStopTimeout)
 	}()
-	for pause(stopping, round) {
+	for wait.Sleep(stopping, round) == nil {
 		if quorate() {
 			lrmWatchdog.update()
 		}

@@ -110,13 +110,3 @@ func warn(err error) {
 		fmt.Fprintln(os.Stderr, err)
 	}
 }
-
-// pause reports whether ctx has lasted that long.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

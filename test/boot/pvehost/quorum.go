@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/pve"
+	"trinas/test/internal/wait"
 )
 
 const oneVoteFile = "/run/pve-expected-1"
@@ -54,7 +55,7 @@ func (h host) corosync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for pause(ctx, 300*time.Millisecond) {
+	for wait.Sleep(ctx, 300*time.Millisecond) == nil {
 		warn(h.writeMembers())
 	}
 	return errors.Join(vote.Close(), h.writeMembers())

@@ -4,6 +4,8 @@ import (
 	"context"
 	"os"
 	"time"
+
+	"trinas/test/internal/wait"
 )
 
 const watchdogTimeout = time.Minute
@@ -20,7 +22,7 @@ func (w watchdog) isOpen() bool { return exists(string(w)) }
 // watchdogMux reports where the real one resets the host. That includes its own end while it has a client.
 func (h host) watchdogMux(ctx context.Context) error {
 	for running := true; running; {
-		running = pause(ctx, time.Second)
+		running = wait.Sleep(ctx, time.Second) == nil
 		for _, w := range []watchdog{crmWatchdog, lrmWatchdog} {
 			if info, err := os.Stat(string(w)); err == nil && (!running || time.Since(info.ModTime()) > watchdogTimeout) {
 				h.event("FAILED: %s has expired", w)

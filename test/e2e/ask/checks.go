@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"trinas/test/internal/wait"
 )
 
 // Checks are those that a scenario's program makes on the host; checks.sh has the words for a guest's. One goroutine reports them.
@@ -32,10 +34,8 @@ func Await(ctx context.Context, most time.Duration, what string, holds func() (b
 		if ok || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 20*time.Millisecond) != nil {
 			return fmt.Errorf("waiting for %s: %w", what, ctx.Err())
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

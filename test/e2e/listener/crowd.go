@@ -15,6 +15,7 @@ import (
 
 	"trinas/nfsgw/nfs3"
 	"trinas/nfsgw/rpc"
+	"trinas/test/internal/wait"
 )
 
 // Who a client is to the agent: its source address. The node's own guests come from 127.0.0.0/8, of
@@ -142,10 +143,8 @@ func (c *crowd) awaitEnd(ctx context.Context, count int, earliest, deadline time
 		case now.After(deadline):
 			return fmt.Errorf("the server has closed %d of %d connections", ended, len(c.conns))
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(20 * time.Millisecond):
+		if err := wait.Sleep(ctx, 20*time.Millisecond); err != nil {
+			return err
 		}
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"trinas/test/internal/wait"
 )
 
 // Values of /proc/net/tcp (Documentation/networking/proc_net_tcp.rst in Linux).
@@ -87,10 +89,8 @@ func (c *crowd) expectSoon(ctx context.Context, what string, least int, holds fu
 		if err == nil || time.Now().After(deadline) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 20*time.Millisecond) != nil {
 			return errors.Join(err, ctx.Err())
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
@@ -123,10 +123,8 @@ func (c *crowd) awaitGone(ctx context.Context, deadline time.Time) error {
 		case time.Now().After(deadline):
 			return fmt.Errorf("the server keeps %d of %d connections", left, len(c.conns))
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(100 * time.Millisecond):
+		if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return err
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"trinas/agent/control"
 	"trinas/nfsgw/nfs3"
 	"trinas/test/e2e/ask"
+	"trinas/test/internal/wait"
 )
 
 const (
@@ -129,9 +130,7 @@ func (s *scenario) awaitShortLog(n ask.Node) error {
 		if err == nil && st.Status != nil && st.Log.Bytes < logRounds*changed*mib/2 {
 			return nil
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-s.ctx.Done():
+		if wait.Sleep(s.ctx, 200*time.Millisecond) != nil {
 			return fmt.Errorf("the log of %s stays long: %w", n.Name, errors.Join(s.ctx.Err(), err))
 		}
 	}

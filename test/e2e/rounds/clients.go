@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"trinas/agent/drill"
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -89,10 +90,7 @@ func (c *clients) read(ctx context.Context, n *lab.Node) error {
 		if err := c.writers[i].Read(ctx, files[i], rand.Uint64N(slots)); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("read of %s through %s: %w", writerName(c.nodes[i]), n.Name, err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(readPause):
-		}
+		_ = wait.Sleep(ctx, readPause)
 	}
 	return nil
 }
@@ -104,10 +102,8 @@ func (c *clients) awaitProgress(ctx context.Context) error {
 	defer cancel()
 	for i, w := range c.writers {
 		for from := w.Acknowledged(); w.Acknowledged() < from+2; {
-			select {
-			case <-ctx.Done():
+			if wait.Sleep(ctx, progressGap) != nil {
 				return fmt.Errorf("the writer through %s does not get on: %w", c.nodes[i].Name, ctx.Err())
-			case <-time.After(progressGap):
 			}
 		}
 	}

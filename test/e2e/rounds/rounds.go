@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 	"trinas/test/lab/powerdisk"
 )
@@ -224,12 +225,7 @@ func (t *trial) anyNodes(count int) []*lab.Node {
 
 // pause lets time pass, by chance between two bounds.
 func (t *trial) pause(ctx context.Context, least, most time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(least + time.Duration(t.rng.Int64N(int64(most-least)+1))):
-		return nil
-	}
+	return wait.Sleep(ctx, least+time.Duration(t.rng.Int64N(int64(most-least)+1)))
 }
 
 // each does something to several nodes at once.

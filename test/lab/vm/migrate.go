@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"trinas/test/internal/wait"
 	"trinas/test/lab"
 )
 
@@ -34,7 +35,7 @@ func (m *Machine) awaitRunning(ctx context.Context) error {
 	var status struct {
 		Running bool `json:"running"`
 	}
-	return poll(ctx, func() (bool, error) {
+	return wait.Poll(ctx, lab.PollInterval, func() (bool, error) {
 		err := m.qmp.do("query-status", nil, &status)
 		return status.Running, err
 	})
@@ -56,7 +57,7 @@ func (m *Machine) transfer(ctx context.Context, to *Machine, uri string) (Migrat
 			Transferred int64 `json:"transferred"`
 		} `json:"ram"`
 	}
-	err := poll(ctx, func() (bool, error) {
+	err := wait.Poll(ctx, lab.PollInterval, func() (bool, error) {
 		err := m.qmp.do("query-migrate", nil, &state)
 		switch state.Status {
 		case "failed", "cancelled":
@@ -66,20 +67,4 @@ func (m *Machine) transfer(ctx context.Context, to *Machine, uri string) (Migrat
 	})
 	ms := time.Millisecond
 	return Migration{time.Duration(state.Downtime) * ms, time.Duration(state.Total) * ms, state.RAM.Transferred}, err
-}
-
-// poll looks until it is done or fails, or ctx ends.
-func poll(ctx context.Context, done func() (bool, error)) error {
-	tick := time.NewTicker(lab.PollInterval)
-	defer tick.Stop()
-	for {
-		if ok, err := done(); ok || err != nil {
-			return err
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
 }

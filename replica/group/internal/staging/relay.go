@@ -56,8 +56,11 @@ func (s *speed) timeFor(bytes int) (took time.Duration, known bool) {
 	return time.Duration(float64(s.took) * float64(bytes) / max(s.bytes, 1)), s.bytes > 0
 }
 
-// noteDirect records a direct push. The earlier ones count less and less.
+// noteDirect records a direct push. The earlier ones count less and less, and not at all once they have expired.
 func (r *relayChoice) noteDirect(loadBytes int, took time.Duration) {
+	if r.direct.calls == 0 && !r.knowsDirectSpeed() {
+		r.direct = speed{}
+	}
 	r.direct.bytes, r.direct.took = r.direct.bytes*3/4, r.direct.took*3/4
 	if r.direct.add(loadBytes, took); r.direct.calls >= directPushes {
 		r.direct.calls, r.directUntil = 0, time.Now().Add(speedTime)
@@ -65,6 +68,14 @@ func (r *relayChoice) noteDirect(loadBytes int, took time.Duration) {
 }
 
 func (r *relayChoice) knowsDirectSpeed() bool { return time.Now().Before(r.directUntil) }
+
+// noteCongestion starts over if the port has just become the limit: earlier relays had nothing to gain.
+func (r *relayChoice) noteCongestion() {
+	if time.Since(r.congestedAt) >= speedTime {
+		r.restartAfter(0)
+	}
+	r.congestedAt = time.Now()
+}
 
 func (s *spreader) noteOwnWrite(change int) {
 	s.mu.Lock()
@@ -133,11 +144,18 @@ func (r *relayChoice) noteRelayed(loadBytes int, took time.Duration) error {
 	return nil
 }
 
-// beginPause also has the direct speed measured again, because the port may have got other work.
+// beginPause does nothing during a pause, because the relays that were in flight then fail for the same cause.
 func (r *relayChoice) beginPause() {
-	if time.Since(r.resumeAt) > longestPause {
-		r.pause = 0
+	switch resumed := time.Since(r.resumeAt); {
+	case resumed > longestPause:
+		r.restartAfter(shortestPause)
+	case resumed >= 0:
+		r.restartAfter(min(max(2*r.pause, shortestPause), longestPause))
 	}
-	r.pause = min(max(2*r.pause, shortestPause), longestPause)
-	r.relayed, r.resumeAt, r.directUntil = speed{}, time.Now().Add(r.pause), time.Time{}
+}
+
+// restartAfter also has the direct speed measured again, because the port may have got other work.
+func (r *relayChoice) restartAfter(pause time.Duration) {
+	r.pause, r.resumeAt = pause, time.Now().Add(pause)
+	r.relayed, r.direct.calls, r.directUntil = speed{}, 0, time.Time{}
 }

@@ -61,7 +61,7 @@ func (s *spreader) setRoute(route traffic.Route) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.route, s.hasRoute = route, true; route.Congested {
-		s.relays.congestedAt = time.Now()
+		s.relays.noteCongestion()
 	}
 	s.updateMembers()
 }

@@ -1,5 +1,9 @@
 package traffic
 
+// behindTicks is how far a follower may lag and still get copies. Further behind, their references would be dropped
+// before they are sent.
+const behindTicks = 30
+
 // Route says which followers get copies of large writes before those are proposed (internal/staging).
 type Route struct {
 	Sound  []uint64 // those that have no known fault, and keep up with the log
@@ -16,7 +20,7 @@ func (d *Director) Route(followers []Follower, voters int) (r Route) {
 		if f.Alive && r.Needed < voters/2 { // a witness stands in only for one that is absent
 			r.Needed++
 		}
-		if f.Alive && f.KeepsCopies && !f.Impaired && !f.OnFallback && f.Match >= d.recentCommits[0] {
+		if f.Alive && f.KeepsCopies && !f.Impaired && !f.OnFallback && d.keepsUp(f) {
 			r.Sound = append(r.Sound, f.ID)
 		}
 	}
@@ -33,4 +37,14 @@ func (d *Director) Route(followers []Follower, voters int) (r Route) {
 		r.First, r.Congested = first.ID, followers[0].Congested && followers[1].Congested
 	}
 	return r
+}
+
+// keepsUp includes a follower that has had a stall, and takes the log at a normal speed again. Without relays, the leader's
+// port would stay too busy for it to catch up.
+func (d *Director) keepsUp(f Follower) bool {
+	lagTicks := behindTicks
+	if d.record(f.ID).state == farBehind {
+		lagTicks = stalledTicks
+	}
+	return f.Match >= d.recentCommits[behindTicks-lagTicks]
 }

@@ -58,8 +58,8 @@ type Director struct {
 	commit    uint64 // the commit index at the previous tick
 	followers map[uint64]*record
 
-	recentCommits [stalledTicks]uint64 // at the latest ticks, the oldest first
-	count         int                  // of the followers at the previous tick
+	recentCommits [behindTicks]uint64 // at the latest ticks, the oldest first
+	count         int                 // of the followers at the previous tick
 }
 
 type largeEntry struct {
@@ -73,6 +73,7 @@ type record struct {
 	acknowledged speedMeter
 	match        uint64 // at the previous tick
 	stalled      int    // for how many ticks it has lagged without any progress
+	state        state
 	pace         pace
 	advice       Advice
 }
@@ -163,12 +164,13 @@ func (d *Director) Tick(commit uint64, followers []Follower, queued bool) (bytes
 	written := d.committed.tick(d.every)
 	d.own.tick(d.every)
 	copy(d.recentCommits[:], d.recentCommits[1:])
-	d.recentCommits[stalledTicks-1], d.count = commit, len(followers)
+	d.recentCommits[behindTicks-1], d.count = commit, len(followers)
 
 	worst, forwarded := absent, 0.0
 	for _, f := range followers {
-		worst = max(worst, d.judge(f, commit, written))
 		r := d.record(f.ID)
+		r.state = d.judge(f, commit, written)
+		worst = max(worst, r.state)
 		forwarded += r.forwarded.perSecond
 		if limit := r.pace.limit; limit > 0 && (slowest == 0 || limit < bytesPerSecond) {
 			bytesPerSecond, slowest = limit, f.ID

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 )
@@ -50,7 +49,7 @@ func (b *ordinaryBench) rows() []ordinaryRow {
 func measureOrdinary(ctx context.Context, s settings) (f *figures, err error) {
 	b := &ordinaryBench{bench{settings: s, started: time.Now()}}
 	kinds := []siteKind{{name: ourName, binary: s.binary}, {name: "Ceph"}}
-	for binary := range strings.FieldsFuncSeq(s.against, func(r rune) bool { return r == ',' }) {
+	for _, binary := range s.otherBuilds() {
 		kinds = append(kinds, siteKind{name: binary, binary: binary})
 	}
 	sites := map[siteKind]*site{}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"trinas/test/lab"
@@ -77,7 +76,7 @@ func measurePeers(ctx context.Context, s settings) (f *figures, err error) {
 		return nil, err
 	}
 	b.systems = []*system{ours, ceph}
-	for binary := range strings.FieldsFuncSeq(s.against, func(r rune) bool { return r == ',' }) {
+	for _, binary := range s.otherBuilds() {
 		other, err := start(binary)
 		if err != nil {
 			return nil, err

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -16,7 +17,7 @@ import (
 	"trinas/test/lab/blockdev"
 )
 
-// siteDeviceBytes is the size of each node's device. It is a sparse file, whose data stays in the page cache.
+// siteDeviceBytes is the size of each node's device. It is a sparse file, which is never synced.
 const siteDeviceBytes = 12 << 30
 
 // site is one system on its nodes, each with its own port and its own device.
@@ -94,6 +95,7 @@ func (s *site) startLocal(ctx context.Context, name string) error {
 		_, err := local.output(ctx, "truncate", "-s", fmt.Sprint(sizeBytes), local.qemuURL(image))
 		return []string{"--direct=1", "--filename=" + local.qemuURL(image)}, err
 	}
+	local.remove = func(_ context.Context, image string) error { return os.Remove(local.qemuURL(image)) }
 	s.guests = []*system{local}
 	return s.mountDevices(ctx)
 }
@@ -151,6 +153,14 @@ func (s *site) setModel(m blockdev.Model) {
 	for _, d := range s.devices {
 		d.SetModel(m)
 	}
+}
+
+// takeStall returns the longest stall of any device since the previous call.
+func (s *site) takeStall() (longest time.Duration) {
+	for _, d := range s.devices {
+		longest = max(longest, d.TakeStall())
+	}
+	return longest
 }
 
 // newImage creates an empty image for a guest on a node, counted from 0.

@@ -94,7 +94,7 @@ func takeTurns(ctx context.Context, s settings, out io.Writer) (err error) {
 			err = errors.Join(err, r.close())
 		}
 	}()
-	for i, binary := range append([]string{s.binary}, strings.Split(s.against, ",")...) {
+	for i, binary := range append([]string{s.binary}, s.otherBuilds()...) {
 		r, err := startRival(ctx, s, binary, fmt.Sprint("r", i))
 		if err != nil {
 			return fmt.Errorf("%s: %w", binary, err)

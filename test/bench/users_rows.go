@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// quietPause is the time between a quiet guest's writes, before it is slowed down.
-const quietPause = 25 * time.Millisecond
+// desktopPause is the time between a desktop's writes, before it is slowed down.
+const desktopPause = 25 * time.Millisecond
 
 // usersRow is one workload. It has a figure, and a line in the table, for each of its units.
 type usersRow struct {
@@ -31,9 +31,9 @@ func (b *usersBench) rows() []usersRow {
 	fastPorts := hardware{b.slow, true}
 	overwrites := b.crystalRows("write", fastPorts)[0]
 	overwrites.name = "Overwrites with unlimited ports"
-	copyUnits := []string{"MB/s", "flushes per MiB", "a quiet guest's mean wait in ms", "its longest wait in ms"}
-	rows = append(rows, usersRow{name: "Copy", hardware: slowed, measure: copyBesideQuietGuest, units: copyUnits},
-		usersRow{name: "Copy with unlimited ports", hardware: fastPorts, measure: copyBesideQuietGuest, units: copyUnits}, overwrites)
+	rows = append(rows, overwrites, b.copyRow("Copy beside a database", slowed, 0),
+		b.copyRow("Copy beside a database with unlimited ports", fastPorts, 0),
+		b.copyRow("Copy beside a desktop with unlimited ports", fastPorts, desktopPause))
 	// trinas reads from its own node's memory, so slower ports would slow down only Ceph.
 	return append(rows, b.crystalRows("read", hardware{slow: 1})...)
 }
@@ -82,34 +82,44 @@ func (b *usersBench) runPattern(ctx context.Context, s *usersSite, cache string,
 	return done[0].perSecond(), nil
 }
 
-// copyBesideQuietGuest fills a new image with 1 MiB at depth 16, while another guest makes a durable write now and then.
-func copyBesideQuietGuest(ctx context.Context, s *usersSite, cache string) ([]float64, error) {
-	image, _, err := s.newImage(ctx, 0, ordinaryImageBytes)
-	if err != nil {
-		return nil, err
+// copyRow fills a new image, while another guest makes durable writes with a pause after each.
+func (b *usersBench) copyRow(name string, h hardware, pause time.Duration) usersRow {
+	measure := func(ctx context.Context, s *usersSite, cache string) ([]float64, error) {
+		image, _, err := s.newImage(ctx, 0, ordinaryImageBytes)
+		if err != nil {
+			return nil, err
+		}
+		values, err := b.copyBesideGuest(ctx, s, image, cache, pause*time.Duration(h.slow))
+		return values, errors.Join(err, s.guests[0].remove(ctx, image))
 	}
+	units := []string{"MB/s", "flushes per MiB", "the guest's mean wait in ms", "its p99 in ms"}
+	return usersRow{name: name, units: units, hardware: h, measure: measure}
+}
+
+// copyBesideGuest returns the figures of copyRow. They include the copy's start.
+func (b *usersBench) copyBesideGuest(ctx context.Context, s *usersSite, image, cache string, pause time.Duration) ([]float64, error) {
 	target, err := s.attach(ctx, image, cache)
 	if err != nil {
 		return nil, err
 	}
 	defer target.close()
-	quiet, err := s.attach(ctx, s.data, cacheDirectSync)
+	guest, err := s.attach(ctx, s.data, cacheDirectSync)
 	if err != nil {
 		return nil, err
 	}
-	defer quiet.close()
-	if err := errors.Join(target.firstWrite(ctx), quiet.firstWrite(ctx)); err != nil {
+	defer guest.close()
+	if err := errors.Join(target.firstWrite(ctx), guest.firstWrite(ctx)); err != nil {
 		return nil, err
 	}
-	pause := fmt.Sprintf("--thinktime=%dms", quietPause.Milliseconds()*int64(s.hardware.slow))
 	var done []jobResult
 	flushes, err := s.busiest(s.flushes, func() (err error) {
-		done, err = s.guests[0].fio(ctx, time.Hour, target.pass(job{"write", 1 << 20, 16}), quiet.run(job{"randwrite", 4096, 1}, pause))
+		done, err = s.guests[0].fio(ctx, 2*b.length(), target.pass(job{"write", 1 << 20, 16}),
+			guest.run(job{"randwrite", 4096, 1}, fmt.Sprintf("--thinktime=%dms", pause.Milliseconds())))
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	return []float64{done[0].perSecond() * (1 << 20) / 1e6, float64(flushes) / float64(done[0].requests),
-		done[1].mean.Seconds() * 1000, done[1].longest.Seconds() * 1000}, nil
+		done[1].mean.Seconds() * 1000, done[1].p99.Seconds() * 1000}, nil
 }

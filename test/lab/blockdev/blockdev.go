@@ -55,6 +55,7 @@ type Device struct {
 	dirty      bool
 	head       int64            // where the previous request has ended
 	busyUntil  time.Time        // when the bytes so far are transferred
+	stall      time.Duration    // see TakeStall
 	flushed    map[int64][]byte // by sector: what it held at the last flush, if it was written since
 	unreadable map[int64]bool   // by sector
 }
@@ -92,6 +93,15 @@ func (d *Device) SetModel(m Model) {
 
 // Flushes counts the flushes that have followed a write.
 func (d *Device) Flushes() int64 { return d.flushes.Load() }
+
+// TakeStall returns the longest time that the image file has added to a request since the previous call. That is this
+// machine's delay, and no part of the model.
+func (d *Device) TakeStall() (stall time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	stall, d.stall = d.stall, 0
+	return stall
+}
 
 // MakeUnreadable makes the sector at an offset unreadable until it is written again.
 func (d *Device) MakeUnreadable(offset int64) {

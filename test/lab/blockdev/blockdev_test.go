@@ -75,4 +75,7 @@ func TestDevice(t *testing.T) {
 	}
 	must(f.WriteAt(ones, 0))
 	must(f.ReadAt(got, 0))
+	if d.TakeStall() <= 0 {
+		t.Error("the image file has taken no time")
+	}
 }

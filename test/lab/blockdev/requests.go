@@ -46,6 +46,7 @@ func (f *backingFile) Read(_ context.Context, _ fs.FileHandle, dest []byte, off 
 				return syscall.EIO
 			}
 		}
+		defer d.noteStall(time.Now())
 		n, err = unix.Pread(int(d.image.Fd()), dest, off)
 		return err
 	})
@@ -65,11 +66,14 @@ func (f *backingFile) Write(_ context.Context, _ fs.FileHandle, data []byte, off
 			}
 		}
 		d.dirty = true
+		defer d.noteStall(time.Now())
 		n, err = d.image.WriteAt(data, off)
 		return err
 	})
 	return uint32(n), errno
 }
+
+func (d *Device) noteStall(began time.Time) { d.stall = max(d.stall, time.Since(began)) }
 
 // Allocate serves discards, which keep the image small.
 func (f *backingFile) Allocate(_ context.Context, _ fs.FileHandle, off, size uint64, mode uint32) syscall.Errno {

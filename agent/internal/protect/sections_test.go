@@ -71,6 +71,31 @@ func TestRestore_KeepsSnapshots(t *testing.T) {
 	}
 }
 
+// Goal: a snapshot goes with the disk that a restore replaces, also if only one of the two disks is a linked clone, and so
+// has its template in its ID.
+func TestRestore_SnapshotOfReplacedClone(t *testing.T) {
+	t.Parallel()
+	const file = "images/100/vm-100-disk-0.qcow2"
+	const full, linked = "scsi0: fast:100/vm-100-disk-0.qcow2\n", "scsi0: fast:900/base-900-disk-0.qcow2/100/vm-100-disk-0.qcow2\n"
+	for _, c := range []struct{ then, now string }{{linked, full}, {full, linked}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t, 7532, true)
+			s.write("images/900/base-900-disk-0.qcow2", "template")
+			s.write(file, "point")
+			s.writeProxmox(confFile, c.then)
+			point := must(s.service(1).CreatePoint(t.Context(), control.CreatePointRequest{Guest: "100"}))
+			s.free(file)
+			s.write(file, "another disk")
+			s.writeProxmox(confFile, withSections(c.now, "new"))
+
+			done := s.restoreAndWrite(control.RestoreRequest{Guest: "100", From: point.ID, Replace: true})
+			s.expectConfig(done, c.then)
+			s.expect(file, "point")
+			s.expectConfig(s.restoreAndWrite(control.RestoreRequest{Guest: "100", From: done.Undo, Replace: true}), withSections(c.now, "new"))
+		})
+	}
+}
+
 // Goal: an activation that Proxmox has left does not block the restore of a stopped guest. An open disk does.
 func TestRestore_StoppedGuest(t *testing.T) {
 	t.Parallel()

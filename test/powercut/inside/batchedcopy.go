@@ -7,16 +7,22 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"time"
+
+	"trinas/test/internal/wait"
 )
 
 // On a disk with a slow flush, the scattered writes of a batch share one sync (replica/group/internal/staging).
 // Each step of the batchGuest fills a stripe: a write of 1 MiB, and then pairs of a small and a large one.
 const (
-	stripePairs, pairBytes = 12, blockBytes + mib/4
+	// A replica shares no sync while the image's dirty data would take 375 ms, and each small write can count as a flush.
+	stripePairs, pairBytes = 6, blockBytes + mib/2
 	stripeBytes            = mib + stripePairs*pairBytes
 	stripes                = 6
 	// The first stripe is written at depth 1. The agents measure the flush meanwhile.
 	shallowStripes = 1
+	// retryPause lets a checkpoint write a stripe that went through the log, and a secondary that was left out return.
+	retryPause = 3 * time.Second
 )
 
 // SlowFlushLine on the console asks for disks with a slow flush, until the next cut.
@@ -63,6 +69,9 @@ func (w *workload) startBatchedCopy(ctx context.Context) (err error) {
 		if err = w.expectSharedSyncs(); err == nil {
 			go w.takeStep(ctx, g)
 			break
+		}
+		if err := wait.Sleep(ctx, retryPause); err != nil {
+			return err
 		}
 	}
 	return err

@@ -24,8 +24,9 @@ const (
 	wantedUnflushed = 8 // sectors at a cut
 	// slowdown is that of the host's clock. By the real one, the agents' heartbeats alone would keep it busy.
 	slowdown = 10
-	// slowFlush is so long that writes queue up for the disks, and not for the emulated CPU.
-	slowFlush = slowdown * 30 * time.Millisecond
+	// slowFlush is so long that writes queue up for the disks, and not for the emulated CPU. With 30 ms, the log
+	// on btrfs can count as slow, and its node then gets no batches.
+	slowFlush = slowdown * 12 * time.Millisecond
 	// kernelArgs make it trust that clock, and leave out work that is slow to emulate.
 	kernelArgs = "tsc=reliable no_timer_check cryptomgr.notests init_on_alloc=0 norandmaps"
 )

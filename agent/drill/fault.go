@@ -332,13 +332,13 @@ func askAgent(ctx context.Context, send ask.Sender, node string, req request) (a
 
 // poll calls f until it returns nil or a refusal, or ctx ends.
 func poll(ctx context.Context, every time.Duration, f func() error) error {
-	for {
-		err := f()
-		if err == nil || errors.Is(err, errRefused) {
-			return err
-		}
-		if timing.Sleep(ctx, every) != nil {
-			return fmt.Errorf("%w (%w)", err, ctx.Err())
-		}
+	var last error
+	err := timing.Poll(ctx, every, func() (bool, error) {
+		last = f()
+		return last == nil || errors.Is(last, errRefused), nil
+	})
+	if err != nil {
+		return fmt.Errorf("%w (%w)", last, ctx.Err())
 	}
+	return last
 }

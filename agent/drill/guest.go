@@ -69,11 +69,16 @@ func (g *Guest) Start(ctx context.Context) error {
 			return fmt.Errorf("address of guest %d: %w; give it by --guest-address", g.ID, err)
 		}
 	}
-	ctx, g.stop = context.WithCancel(ctx)
-	cmd := exec.CommandContext(ctx, "ping", "-i", "0.2", g.Address)
+	name, args := "ping", []string{"-i", "0.2", g.Address}
 	if program.IsInstalled("fping") {
-		cmd = exec.CommandContext(ctx, "fping", "-l", "-p", strconv.Itoa(int(pingEvery.Milliseconds())), g.Address)
+		name, args = "fping", []string{"-l", "-p", strconv.Itoa(int(pingEvery.Milliseconds())), g.Address}
 	}
+	path, err := program.Find(name)
+	if err != nil {
+		return fmt.Errorf("%w: apt install fping", err)
+	}
+	ctx, g.stop = context.WithCancel(ctx)
+	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -15,6 +15,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"trinas/agent/internal/program"
 )
 
 // appliance is guestfish with its small virtual machine, which reads the file systems. guestmount could
@@ -28,9 +30,9 @@ type appliance struct {
 
 // CheckPrograms says what to install for Mount.
 func CheckPrograms() error {
-	for _, program := range []string{"guestfish", "qemu-img"} {
-		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("%s is not installed: apt install --no-install-recommends guestfish libguestfs-xfs", program)
+	for _, name := range []string{"guestfish", "qemu-img"} {
+		if _, err := program.Find(name); err != nil {
+			return fmt.Errorf("%w: apt install --no-install-recommends guestfish libguestfs-xfs", err)
 		}
 	}
 	return nil
@@ -38,7 +40,11 @@ func CheckPrograms() error {
 
 // startAppliance uses the overlays in dir. It is killed when ctx ends, or the calling thread.
 func startAppliance(ctx context.Context, dir string, disks int) (*appliance, error) {
-	a := &appliance{cmd: exec.CommandContext(ctx, "guestfish", "--rw", "--no-sync", "--no-progress-bars", "--format=qcow2"), stderr: filepath.Join(dir, "errors")}
+	path, err := program.Find("guestfish")
+	if err != nil {
+		return nil, err
+	}
+	a := &appliance{cmd: exec.CommandContext(ctx, path, "--rw", "--no-sync", "--no-progress-bars", "--format=qcow2"), stderr: filepath.Join(dir, "errors")}
 	for disk := range disks {
 		a.cmd.Args = append(a.cmd.Args, "-a", overlayFile(dir, disk))
 	}
@@ -100,16 +106,16 @@ func shellScript(args []string) string {
 }
 
 // scriptResult reads the output of a shellScript.
-func scriptResult(program, output string) (string, error) {
+func scriptResult(name, output string) (string, error) {
 	output = strings.TrimRight(output, "\n")
 	at := strings.LastIndexByte(output, '\n')
 	status, err := strconv.Atoi(output[at+1:])
 	if err != nil {
-		return "", fmt.Errorf("libguestfs gave no exit status of %s, and libguestfs-test-tool may show why: %s", program, lastWords(output))
+		return "", fmt.Errorf("libguestfs gave no exit status of %s, and libguestfs-test-tool may show why: %s", name, lastWords(output))
 	}
 	output = strings.TrimSpace(output[:at+1])
 	if status != 0 {
-		return "", &programError{program, status, output}
+		return "", &programError{name, status, output}
 	}
 	return output, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -70,5 +71,16 @@ func TestListen_Further(t *testing.T) {
 	await("the address that became free is served", func() bool { return g.answersAt(addr) })
 	if n, m := log.count("cannot listen for other hosts"), log.count("no interface of this host"); n != 1 || m != 1 {
 		t.Errorf("%d and %d warnings, want one each: %s", n, m, log.b.String())
+	}
+}
+
+// TestListen_Errors: mistakes are told with their cause.
+func TestListen_Errors(t *testing.T) {
+	g := startGateway(t, Options{})
+	if _, err := Listen(g.backend, Options{Addrs: []string{"127.0.0.1:0", g.addr}}); err == nil || !strings.Contains(err.Error(), g.addr) {
+		t.Error(err)
+	}
+	if _, err := Listen(g.backend, Options{Portmap: "yes"}); err == nil {
+		t.Error("portmap = yes is taken")
 	}
 }

@@ -40,7 +40,7 @@ func lookForDisk(root, dir string) error {
 	if f, err := os.Open(dir); err == nil {
 		defer f.Close()
 	}
-	for at := target(dir); at != "/"; at = filepath.Dir(at) {
+	for at := target(dir); at != filepath.Dir(at); at = filepath.Dir(at) {
 		name := unit.UnitNamePathEscape(at) + ".mount"
 		if !wanted(root, name) {
 			continue
@@ -102,6 +102,9 @@ func foreign(dir string) error {
 
 // target is what dir stands for: a symbolic link may lead to a disk that is not there.
 func target(dir string) string {
+	if !filepath.IsAbs(dir) {
+		dir, _ = filepath.Abs(dir) // if the working directory is gone, so is dir
+	}
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		return real
 	}

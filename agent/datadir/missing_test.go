@@ -75,6 +75,11 @@ func TestLook(t *testing.T) {
 			h.write(h.unitOf(generated, h.disks+"/d"), "[Mount]\n")
 			return h.make(h.disks + "/d")
 		}, false, "its disk is not mounted"},
+		{"a relative path to such a disk", func(h host) string {
+			h.write(h.unitOf(generated, h.disks+"/d"), "[Mount]\n")
+			h.Chdir(h.disks)
+			return h.make("d")
+		}, false, "its disk is not mounted"},
 		{"also for the default", func(h host) string {
 			h.write(h.unitOf(generated, h.disks+"/d"), "[Mount]\n")
 			return h.disks + "/d"

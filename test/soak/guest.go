@@ -8,14 +8,19 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
+	"trinas/agent/control"
 	"trinas/nfsgw/drive"
 	"trinas/test/lab"
 	"trinas/test/lab/vm"
 	"trinas/test/soak/inside"
 )
 
-const guestMemoryMiB = 256
+const (
+	guestMemoryMiB = 256
+	activationWait = 40 * time.Second // as for trinas image activate
+)
 
 // guest is a Linux guest whose disks are in the volumes.
 type guest struct {
@@ -60,8 +65,20 @@ func (s *soak) logConsole(g *guest, output []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// startQEMU activates a guest's disks on a node, and starts QEMU there with the plugin's options for NBD. The
-// database's disks have a write cache.
+// activate activates a guest's disks on a node. Like the plugin, it names the source of a live migration. Otherwise the
+// agent would take the target for a second guest, and refuse it a disk that has a write cache.
+func (s *soak) activate(ctx context.Context, g *guest, n *lab.Node, migratedFrom string) error {
+	agent := control.NewClient(n.Socket())
+	defer agent.Close()
+	for _, m := range s.images(n, g.id) {
+		if err := agent.ActivateForMigration(ctx, m.volume, m.path, migratedFrom, activationWait); err != nil {
+			return fmt.Errorf("activate the disks of %s on %s: %w", g, n.Name, err)
+		}
+	}
+	return nil
+}
+
+// startQEMU starts a guest's QEMU on a node, with the plugin's options for NBD. The database's disks have a write cache.
 func (s *soak) startQEMU(ctx context.Context, g *guest, n *lab.Node, mode, incoming string) (*vm.Machine, error) {
 	args := []string{"-cpu", "Nehalem,+rdrand"} // AVX is slow in emulation
 	cache := ""
@@ -69,9 +86,6 @@ func (s *soak) startQEMU(ctx context.Context, g *guest, n *lab.Node, mode, incom
 		cache = drive.WriteBackPrefix
 	}
 	for i, m := range s.images(n, g.id) {
-		if _, err := n.CLI(ctx, "image", "activate", m.volume, m.path); err != nil {
-			return nil, err
-		}
 		serial := g.disks()[i].serial
 		args = append(args,
 			"-blockdev", "driver=raw,node-name="+serial+",discard=unmap,detect-zeroes=unmap,file.driver=nbd,file.reconnect-delay=4294967295,"+
@@ -92,6 +106,9 @@ func (s *soak) startQEMU(ctx context.Context, g *guest, n *lab.Node, mode, incom
 
 // boot starts a guest, which fails later unless its disk has what is expected.
 func (s *soak) boot(ctx context.Context, g *guest, n *lab.Node, mode string, expected ledger) error {
+	if err := s.activate(ctx, g, n, ""); err != nil {
+		return err
+	}
 	m, err := s.startQEMU(ctx, g, n, mode, "")
 	if err != nil {
 		return err
@@ -136,6 +153,9 @@ func (s *soak) deactivate(ctx context.Context, g *guest, n *lab.Node) (err error
 // migrate moves a guest live. As in Proxmox, its disks are active on both nodes meanwhile.
 func (s *soak) migrate(ctx context.Context, g *guest, to *lab.Node) error {
 	from, uri := g.node, fmt.Sprintf("tcp:%s:%d", to.Addr, 20000+s.machines)
+	if err := s.activate(ctx, g, to, from.Name); err != nil {
+		return err
+	}
 	target, err := s.startQEMU(ctx, g, to, inside.Work, uri)
 	if err != nil {
 		return err

@@ -35,7 +35,7 @@ func goalText(goal float64) string {
 
 func (f *figures) print(out io.Writer) {
 	if f.Shrink > 0 {
-		fmt.Fprintf(out, "\n%s, %s; sizes divided by %d\n", f.Date, f.Machine, f.Shrink)
+		fmt.Fprintf(out, "\n%s, %s; medians of %d rounds, sizes divided by %d\n", f.Date, f.Machine, f.Rounds, f.Shrink)
 		printTrials(out, f.Long)
 		return
 	}

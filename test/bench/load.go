@@ -39,7 +39,3 @@ func (l loaded) then(next loaded) loaded {
 	sum.took = l.took + next.took
 	return sum
 }
-
-func middleTime(times []time.Duration) time.Duration {
-	return slices.Sorted(slices.Values(times))[len(times)/2]
-}

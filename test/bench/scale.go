@@ -59,37 +59,44 @@ func (b *scaleBench) rows() []scaleRow {
 		{name: "mirror-break", run: b.mirrorBreak},
 		{name: "mirror-age", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 256<<20) }},
 		{name: "mirror-wide", run: func(ctx context.Context) error { return b.mirrorAges(ctx, 4<<30) }},
+		{name: "idle", run: b.idleTraffic, optional: true},
 		{name: "stages", run: b.serialStages, optional: true},
 		{name: "slow-pool", run: b.slowPool, optional: true},
 		{name: "reboot", run: b.reboot, optional: true},
 	}
 }
 
-// measureScale runs the selected rows. A row that fails does not keep the others from running: it
-// is listed as missed, and its error is returned beside the figures.
+// measureScale runs the selected rows in turn, once for each round. A row that fails does not keep the
+// others from running: it is listed as missed, and its error is returned beside the figures.
 func measureScale(ctx context.Context, s settings) (*figures, error) {
 	b := &scaleBench{bench: &bench{settings: s, started: time.Now()}}
 	var errs []error
-	for _, row := range b.rows() {
-		if !s.pattern.MatchString(row.name) || row.optional && s.pattern.String() == "" || ctx.Err() != nil {
-			continue
-		}
-		b.say("%s", row.name)
-		rowCtx, cancel := context.WithTimeout(ctx, scaleRowTimeout)
-		err := row.run(rowCtx)
-		cancel()
-		if err != nil {
-			b.note(trial{Name: row.name + ": errors", Value: 1, Most: true, Detail: "the row did not finish"})
-			errs = append(errs, fmt.Errorf("%s: %w", row.name, err))
+	for round := range s.rounds {
+		for _, row := range b.rows() {
+			if !s.pattern.MatchString(row.name) || row.optional && s.pattern.String() == "" || ctx.Err() != nil {
+				continue
+			}
+			b.say("%s, round %d of %d", row.name, round+1, s.rounds)
+			errs = append(errs, b.runRow(ctx, row))
 		}
 	}
 	if len(b.trials) == 0 {
 		return nil, errors.Join(ctx.Err(), fmt.Errorf("-pattern %q: no row has run", s.pattern))
 	}
 	b.say("done")
-	f := &figures{Date: time.Now().Format(time.DateOnly), Machine: describeMachine()}
-	f.Long, f.Shrink = b.trials, s.shrink
-	return f, errors.Join(errs...)
+	f := &figures{Date: time.Now().Format(time.DateOnly), Machine: describeMachine(), Rounds: s.rounds}
+	f.Long, f.Shrink = medianTrials(b.trials), s.shrink
+	return f, errors.Join(append(errs, ctx.Err())...)
+}
+
+func (b *scaleBench) runRow(ctx context.Context, row scaleRow) error {
+	ctx, cancel := context.WithTimeout(ctx, scaleRowTimeout)
+	defer cancel()
+	if err := row.run(ctx); err != nil {
+		b.note(trial{Name: row.name + ": errors", Value: 1, Most: true, Detail: "the row did not finish"})
+		return fmt.Errorf("%s: %w", row.name, err)
+	}
+	return nil
 }
 
 // scaled divides a full size or count by -shrink.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -122,23 +121,18 @@ func (b *scaleBench) restoreGuest(ctx context.Context, c *cluster) error {
 	return b.timeCommand(ctx, c, name+" after its removal", goal, shape.images, "restore", "100", "--at", "0s", "--yes")
 }
 
-// timeCommand notes the median time of -rounds runs of a command, which must print at least
-// minLines.
+// timeCommand notes the time of a command, which must print at least minLines.
 func (b *scaleBench) timeCommand(ctx context.Context, c *cluster, name string, goal time.Duration,
 	minLines int, args ...string) error {
-	var times []time.Duration
-	for range b.rounds {
-		began := time.Now()
-		out, err := c.first.CLI(ctx, args...)
-		if err != nil {
-			return fmt.Errorf("after %.1f s: %w", time.Since(began).Seconds(), err)
-		}
-		times = append(times, time.Since(began))
-		if lines := bytes.Count(out, []byte("\n")); lines < minLines {
-			return fmt.Errorf("%s: %d lines of output instead of at least %d", name, lines, minLines)
-		}
+	began := time.Now()
+	out, err := c.first.CLI(ctx, args...)
+	took := time.Since(began)
+	if err != nil {
+		return fmt.Errorf("after %.1f s: %w", took.Seconds(), err)
 	}
-	b.note(trial{Name: name, Value: middleTime(times).Seconds(), Goal: goal.Seconds(), Most: true, Unit: " s",
-		Detail: fmt.Sprintf("median of %d; longest %.3f s", len(times), slices.Max(times).Seconds())})
+	if lines := bytes.Count(out, []byte("\n")); lines < minLines {
+		return fmt.Errorf("%s: %d lines of output instead of at least %d", name, lines, minLines)
+	}
+	b.note(trial{Name: name, Value: took.Seconds(), Goal: goal.Seconds(), Most: true, Unit: " s"})
 	return nil
 }

@@ -59,7 +59,8 @@ func (b *scaleBench) largeTable(ctx context.Context, runs int) error {
 				Detail: "the agent's own metric"})
 		}
 		b.note(trial{Name: name + "longest write", Value: done.millis(1), Unit: " ms", NoGoal: true,
-			Detail: fmt.Sprintf("%d writes across %d checkpoints; p99 %.1f ms", done.writes, checkpoints, done.millis(0.99))})
+			Detail: fmt.Sprintf("%d writes across %d checkpoints", done.writes, checkpoints)})
+		b.note(trial{Name: name + "p99 of those writes", Value: done.millis(0.99), Unit: " ms", NoGoal: true})
 
 		snapshot := trial{Name: name + "another snapshot is accepted", Value: 1, Goal: 1,
 			Detail: fmt.Sprintf("%d exist", shape.images*shape.snapshots)}

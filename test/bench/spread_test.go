@@ -17,3 +17,15 @@ func TestPrintTrials_Rounds(t *testing.T) {
 		t.Errorf("%q is missing in:%s", want, &out)
 	}
 }
+
+// Goal: rows that take turns each get the median of their own rounds, and keep their order.
+func TestMedianTrials(t *testing.T) {
+	var all []trial
+	for _, value := range []float64{3, 1, 2} {
+		all = append(all, trial{Name: "start", Value: value}, trial{Name: "memory", Value: 10 * value})
+	}
+	got := medianTrials(all)
+	if len(got) != 2 || got[0].Name != "start" || *got[0].Rounds != (spread{2, 1, 3}) || *got[1].Rounds != (spread{20, 10, 30}) {
+		t.Errorf("medians are %+v", got)
+	}
+}

@@ -26,6 +26,23 @@ func medianTrial(rounds []trial) trial {
 	return median
 }
 
+// medianTrials returns the median of each name's trials, in the order in which the names first occur.
+func medianTrials(all []trial) []trial {
+	var names []string
+	rounds := map[string][]trial{}
+	for _, t := range all {
+		if rounds[t.Name] == nil {
+			names = append(names, t.Name)
+		}
+		rounds[t.Name] = append(rounds[t.Name], t)
+	}
+	medians := make([]trial, len(names))
+	for i, name := range names {
+		medians[i] = medianTrial(rounds[name])
+	}
+	return medians
+}
+
 func (t trial) met() bool {
 	if t.Most {
 		return t.Value <= t.Goal

@@ -36,11 +36,24 @@ func (c restoreCheck) refused(err error) {
 	if !reflect.DeepEqual(c.before, c.after) {
 		c.fail("a refusal has changed something: %v", err)
 	}
-	systemIsAway := c.trouble == "down" && slices.ContainsFunc(c.want.attached(c.vmid), func(d pve.ConfigDisk) bool { return d.Storage == "bulk" }) &&
-		!slices.ContainsFunc(c.want.attached(c.vmid), func(d pve.ConfigDisk) bool { return isSystem(d) && d.Storage == "vms" })
-	if c.trouble != "full" && !systemIsAway && !finalRefusal.MatchString(err.Error()) {
+	isAway := c.trouble == "down" && c.pointMayNeedBulk()
+	if c.trouble != "full" && !isAway && !finalRefusal.MatchString(err.Error()) {
 		c.fail("it is refused: %v", err)
 	}
+}
+
+// pointMayNeedBulk reports whether the wanted point may be recorded only in the volume bulk.
+func (c restoreCheck) pointMayNeedBulk() bool {
+	attached := c.want.attached(c.vmid)
+	if len(attached) == 0 { // after a failed qmrestore --force, an undo point has only the disks that are left over
+		for source := range c.want.disks {
+			if strings.HasPrefix(source, "bulk:") && ownerOf(source) == c.vmid {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(attached, func(d pve.ConfigDisk) bool { return d.Storage == "bulk" }) &&
+		!slices.ContainsFunc(attached, func(d pve.ConfigDisk) bool { return isSystem(d) && d.Storage == "vms" })
 }
 
 func (c restoreCheck) succeeded() {

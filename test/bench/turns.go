@@ -86,6 +86,25 @@ type turn struct {
 
 func (t turn) perSecond() float64 { return float64(t.requests) / t.took.Seconds() }
 
+func (t turn) plus(next turn) turn {
+	return turn{requests: t.requests + next.requests, took: t.took + next.took, cpu: t.cpu + next.cpu}
+}
+
+// playRound gives each program two turns, the second in reverse order, and returns their sums. A turn
+// also pays for the background work of the previous one, so a single order would favour a program.
+func playRound(programs int, play func(program int) (turn, error)) ([]turn, error) {
+	sums := make([]turn, programs)
+	for n := range 2 * programs {
+		program := min(n, 2*programs-1-n)
+		t, err := play(program)
+		if err != nil {
+			return nil, err
+		}
+		sums[program] = sums[program].plus(t)
+	}
+	return sums, nil
+}
+
 // takeTurns compares programs, s.binary before all others, and prints how they did. Their agents are all up all the while.
 func takeTurns(ctx context.Context, s settings, out io.Writer) (err error) {
 	var rivals []*rival
@@ -101,7 +120,7 @@ func takeTurns(ctx context.Context, s settings, out io.Writer) (err error) {
 		}
 		rivals = append(rivals, r)
 	}
-	fmt.Fprintf(out, "%d turns of %s each; speed is the median of the turns' ratios to the first program's\n%-40s%10s%21s%8s  program\n",
+	fmt.Fprintf(out, "%d rounds with two turns of %s each; speed is the median of the rounds' ratios to the first program's\n%-40s%10s%21s%8s  program\n",
 		s.rounds, turnTime, "", "per s", "speed", "CPU µs")
 	for _, k := range works() {
 		if !s.pattern.MatchString(k.name) {
@@ -109,14 +128,19 @@ func takeTurns(ctx context.Context, s settings, out io.Writer) (err error) {
 		}
 		turns := make([][]turn, len(rivals))
 		for round := range s.rounds + 1 {
-			for i := range rivals {
-				i := (i + round) % len(rivals) // not always the same one after the same
+			sums, err := playRound(len(rivals), func(i int) (turn, error) {
 				t, err := rivals[i].turn(ctx, k)
 				if err != nil {
-					return fmt.Errorf("%s: %s: %w", rivals[i].binary, k.name, err)
+					return t, fmt.Errorf("%s: %s: %w", rivals[i].binary, k.name, err)
 				}
+				return t, nil
+			})
+			if err != nil {
+				return err
+			}
+			for i, sum := range sums {
 				if round > 0 { // the first warms up
-					turns[i] = append(turns[i], t)
+					turns[i] = append(turns[i], sum)
 				}
 			}
 		}
@@ -126,8 +150,7 @@ func takeTurns(ctx context.Context, s settings, out io.Writer) (err error) {
 			for n, t := range turns[i] {
 				ratios = append(ratios, t.perSecond()/turns[0][n].perSecond())
 				speeds = append(speeds, t.perSecond())
-				sum.requests += t.requests
-				sum.cpu += t.cpu
+				sum = sum.plus(t)
 			}
 			fmt.Fprintf(out, "%-40s%10.0f%21s%8.0f  %s\n", k.name, middle(speeds), spreadOf(ratios),
 				float64(sum.cpu.Microseconds())/float64(sum.requests), r.binary)

@@ -28,10 +28,11 @@ type reading struct {
 	at        time.Duration
 	pid, disk int // disk counts the replacements
 
-	residentBytes, heapBytes, goroutines, descriptors float64
-	onDisk                                            diskUse
-	journalLines                                      int
-	linesPerMinute                                    float64
+	residentBytes, heapBytes, descriptors float64
+	goroutinesByFunction                  map[string]float64
+	onDisk                                diskUse
+	journalLines                          int
+	linesPerMinute                        float64
 
 	usedBytes, tableBytes float64 // of the volumes
 }
@@ -42,25 +43,27 @@ type resource struct {
 	// tolerance is how far its floor may rise from one quarter of a life to the next.
 	tolerance float64
 	sample    func(reading) trend.Sample
+	// growingParts, if set, finds what has grown in a life. Without such a part, a rise is no leak.
+	growingParts func([]reading, trend.Result) []string
 }
 
 var resources = []resource{
-	{"resident memory, MiB", 16, func(r reading) trend.Sample {
+	{name: "resident memory, MiB", tolerance: 16, sample: func(r reading) trend.Sample {
 		return trend.Sample{Life: r.pid, Value: r.residentBytes / mib, Explained: r.tableBytes / mib}
 	}},
-	{"live heap, MiB", 4, func(r reading) trend.Sample {
+	{name: "live heap, MiB", tolerance: 4, sample: func(r reading) trend.Sample {
 		return trend.Sample{Life: r.pid, Value: r.heapBytes / mib, Explained: r.tableBytes / mib}
 	}},
-	{"goroutines", 8, func(r reading) trend.Sample { return trend.Sample{Life: r.pid, Value: r.goroutines} }},
-	{"descriptors", 8, func(r reading) trend.Sample { return trend.Sample{Life: r.pid, Value: r.descriptors} }},
-	{"files", 8, func(r reading) trend.Sample { return trend.Sample{Life: r.disk, Value: float64(r.onDisk.files)} }},
-	{"disk use, MiB", 16, func(r reading) trend.Sample {
+	{name: "goroutines", tolerance: 8, sample: allGoroutines, growingParts: growingGoroutines},
+	{name: "descriptors", tolerance: 8, sample: func(r reading) trend.Sample { return trend.Sample{Life: r.pid, Value: r.descriptors} }},
+	{name: "files", tolerance: 8, sample: func(r reading) trend.Sample { return trend.Sample{Life: r.disk, Value: float64(r.onDisk.files)} }},
+	{name: "disk use, MiB", tolerance: 16, sample: func(r reading) trend.Sample {
 		all := float64(r.onDisk.bytes)
 		return trend.Sample{Life: r.disk, Value: all / mib, Explained: (all - r.onDisk.unexplainedBytes(r.usedBytes)) / mib}
 	}},
 	// The guests delete as much as they write, and the points and the trash expire.
-	{"the volumes' used space, MiB", 64, func(r reading) trend.Sample { return trend.Sample{Life: r.disk, Value: r.usedBytes / mib} }},
-	{"journal lines per minute", 5, func(r reading) trend.Sample { return trend.Sample{Value: r.linesPerMinute} }},
+	{name: "the volumes' used space, MiB", tolerance: 64, sample: func(r reading) trend.Sample { return trend.Sample{Life: r.disk, Value: r.usedBytes / mib} }},
+	{name: "journal lines per minute", tolerance: 5, sample: func(r reading) trend.Sample { return trend.Sample{Value: r.linesPerMinute} }},
 }
 
 // series returns a resource's samples from the readings between two times.
@@ -173,11 +176,17 @@ func read(ctx context.Context, n *lab.Node) (reading, error) {
 	if _, err := n.Pprof(ctx, "heap?gc=1"); err != nil {
 		return r, err
 	}
+	dump, err := n.Pprof(ctx, "goroutine")
+	if err != nil {
+		return r, err
+	}
+	if r.goroutinesByFunction, err = countGoroutines(dump); err != nil {
+		return r, err
+	}
 	metrics, err := n.Metrics(ctx)
 	for name, into := range map[string]*float64{
 		"process_resident_memory_bytes": &r.residentBytes,
 		"go_memstats_heap_alloc_bytes":  &r.heapBytes,
-		"go_goroutines":                 &r.goroutines,
 		"process_open_fds":              &r.descriptors,
 		"trinas_volume_used_bytes":      &r.usedBytes,
 		"trinas_volume_table_bytes":     &r.tableBytes,

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -43,24 +45,36 @@ func (s *soak) judgeTrends() (err error) {
 	fmt.Fprintln(table, "\nRESOURCE\tNODE\tMINUTES\tUNEXPLAINED FLOOR IN QUARTERS 2 TO 4\tVERDICT")
 	for _, res := range resources {
 		for i, n := range s.lab.Nodes {
-			results := trend.Judge(res.series(s.recorder.readings[n.Name], s.faultsFrom, s.faultsTo), res.tolerance)
-			if len(results) == 0 {
-				fmt.Fprintf(table, "%s\t%s\t\t\tno life is long enough\n", res.name, n.Name)
-				if i == spared {
-					err = errors.Join(err, fmt.Errorf("%s of %s: too many samples are missing", res.name, n.Name))
-				}
-			}
-			for _, r := range results {
-				verdict := "steady"
-				if r.Leaks {
-					verdict = "GROWS"
-					err = errors.Join(err, fmt.Errorf("%s of %s grows with age: %.1f; see resources.svg", res.name, n.Name, r.Floors))
-				}
-				fmt.Fprintf(table, "%s\t%s\t%.0f-%.0f\t%.1f\t%s\n", res.name, n.Name, r.From.Minutes(), r.To.Minutes(), r.Floors, verdict)
+			judged, leaks := res.judge(table, n.Name, s.recorder.readings[n.Name], s.faultsFrom, s.faultsTo)
+			if err = errors.Join(err, leaks); !judged && i == spared {
+				err = errors.Join(err, fmt.Errorf("%s of %s: too many samples are missing", res.name, n.Name))
 			}
 		}
 	}
 	return err
+}
+
+// judge prints a row for each life of a node's resource, and returns an error for each leak. judged is false if no life
+// is long enough.
+func (res resource) judge(table io.Writer, node string, readings []reading, from, to time.Duration) (judged bool, err error) {
+	results := trend.Judge(res.series(readings, from, to), res.tolerance)
+	if len(results) == 0 {
+		fmt.Fprintf(table, "%s\t%s\t\t\tno life is long enough\n", res.name, node)
+	}
+	for _, r := range results {
+		verdict, where := "steady", ""
+		if r.Leaks && res.growingParts != nil {
+			parts := res.growingParts(readings, r)
+			verdict, where = "rises, but no part of it twice", " in "+strings.Join(parts, ", ")
+			r.Leaks = len(parts) > 0
+		}
+		if r.Leaks {
+			verdict = "GROWS"
+			err = errors.Join(err, fmt.Errorf("%s of %s grows with age: %.1f%s; see resources.svg", res.name, node, r.Floors, where))
+		}
+		fmt.Fprintf(table, "%s\t%s\t%.0f-%.0f\t%.1f\t%s\n", res.name, node, r.From.Minutes(), r.To.Minutes(), r.Floors, verdict)
+	}
+	return len(results) > 0, err
 }
 
 // saveSamples writes the samples as a table and as a chart.

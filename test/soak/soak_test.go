@@ -138,7 +138,7 @@ func TestJudgeTrends(t *testing.T) {
 		"disk":        {func(r *reading, by int) { r.onDisk.bytes = int64(by * mib) }, "disk use"},
 		"resident":    {func(r *reading, by int) { r.residentBytes = float64(by * mib) }, "resident memory"},
 		"heap":        {func(r *reading, by int) { r.heapBytes = float64(by * mib) }, "live heap"},
-		"goroutines":  {func(r *reading, by int) { r.goroutines = float64(by) }, "goroutines"},
+		"goroutines":  {func(r *reading, by int) { r.goroutinesByFunction = map[string]float64{"read": float64(by)} }, "goroutines"},
 		"descriptors": {func(r *reading, by int) { r.descriptors = float64(by) }, "descriptors"},
 		"files":       {func(r *reading, by int) { r.onDisk.files = by }, "files"},
 		"journal":     {func(r *reading, by int) { r.linesPerMinute = float64(by) }, "journal lines"},

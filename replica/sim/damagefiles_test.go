@@ -94,6 +94,19 @@ func (r *damageRun) interruptIndirectWrite() {
 		_, err := file.WriteAt(pattern(0), int64(len(r.model[largeImage])))
 		return err
 	}))
+	if r.cell.injury == fileRemoved {
+		r.strayAt = len(r.model[largeImage])
+	}
+}
+
+// overwriteStrayBytes requires that no replica serves the data that a lost write intent has left in a
+// hole, also after a partial write there. Nothing clears that data, so it is then overwritten.
+func (r *damageRun) overwriteStrayBytes() {
+	r.tell("write into the stray bytes, and then over them")
+	length := len(pattern(0))
+	r.write(largeImage, r.strayAt+length-blockBytes/2, 1)
+	r.checkEachReplica()
+	r.write(largeImage, r.strayAt, length)
 }
 
 // loseObject truncates an object while the victim is stopped. The next write to it makes the victim

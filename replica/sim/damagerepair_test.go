@@ -201,6 +201,9 @@ func (r *damageRun) checkRepaired() {
 		r.t.Fatal("DORMANT: the verification has found nothing, but the node did not survive a power loss")
 	}
 	r.checkEachReplica()
+	if r.strayAt != 0 {
+		r.overwriteStrayBytes()
+	}
 	r.c.equalDigests(r.vol)
 }
 

@@ -57,6 +57,8 @@ type damageRun struct {
 
 	mu      sync.Mutex
 	created map[string]bool // the paths of all files that any node has had
+
+	strayAt int // in largeImage: data in a hole whose write intent is lost; 0: none
 }
 
 // olderFiles holds the cell's file and the file that describes it, as they were at one time.

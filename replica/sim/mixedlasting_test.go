@@ -192,13 +192,34 @@ func (w *workload) spoilBlocks(im, except modelImage) (number int) {
 	rng := w.step.random("blocks")
 	for range min(len(numbers), w.step.number("sectors", 1, maxBadSectors)) {
 		number = numbers[rng.IntN(len(numbers))]
-		w.lasting.spoilt = append(w.lasting.spoilt, im.blocks[number])
+		equal := w.equalBlocks(number, im.blocks[number])
+		w.lasting.spoilt = append(w.lasting.spoilt, equal...)
 		for _, id := range ids {
-			im.blocks[number].badOn.add(id)
+			for _, b := range equal {
+				b.badOn.add(id)
+			}
 			w.spoilCopies(id, int64(number)*blockBytes, im.block(number))
 		}
 	}
 	return number
+}
+
+// equalBlocks returns b and the model's other blocks with its number and content, because spoilCopies
+// hits them all. A snapshot during a copy has such blocks.
+func (w *workload) equalBlocks(number int, b *modelBlock) []*modelBlock {
+	images := slices.Collect(maps.Values(w.model.images()))
+	for _, s := range w.snaps {
+		images = append(images, s.held)
+	}
+	equal := []*modelBlock{b}
+	for _, im := range images {
+		for other := im.blocks[number]; other != nil; other = other.rest {
+			if other.data == b.data && !slices.Contains(equal, other) {
+				equal = append(equal, other)
+			}
+		}
+	}
+	return equal
 }
 
 // spoilCopies makes a block unreadable in every object of a node that has this content at that offset.

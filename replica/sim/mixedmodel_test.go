@@ -15,7 +15,7 @@ type modelImage struct {
 	blocks map[int]*modelBlock // by number; missing: zeros
 }
 
-// modelBlock is one content of a block. Images and snapshots that share it on the disk share it here.
+// modelBlock is one content of a block. A snapshot or a clone shares those of its image.
 type modelBlock struct {
 	data  [blockBytes]byte
 	rest  *modelBlock // after a partial write, the block that has supplied the other bytes

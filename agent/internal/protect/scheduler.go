@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"trinas/agent/control"
+	"trinas/agent/image"
 	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
@@ -16,7 +17,7 @@ import (
 
 const (
 	tickEvery      = 5 * time.Second
-	inventoryEvery = 30 * time.Second // how often Proxmox's configurations are compared
+	inventoryEvery = 30 * time.Second // how often Proxmox's configurations and the guests' directories are compared
 	retryAfter     = time.Minute      // for a round that has left something undone
 	idleRoundEvery = 10 * time.Minute
 	roundLimit     = 5 * time.Minute
@@ -27,8 +28,37 @@ type progress struct {
 	began, next time.Time // on the monotonic clock
 	settings    map[volume.ID]map[string]string
 	inventory   inventory
+	directories directoryTimes
 	wall        time.Time            // the node's wall clock at began
 	locked      map[string]time.Time // by guest: since when a lock has kept it from getting a point
+}
+
+// directoryTimes has the change times of the guests' directories, by volume and name. They show that a disk was
+// replaced by another of the same name, which no configuration does.
+type directoryTimes map[volume.ID]map[string]int64
+
+// readDirectoryTimes reads the volumes with a trash. One that does not answer keeps its last times.
+func (s *Service) readDirectoryTimes(ctx context.Context, last directoryTimes) directoryTimes {
+	all := directoryTimes{}
+	for _, v := range s.client.Volumes() {
+		if s.node.TrashTime(v.ID) == 0 {
+			continue
+		}
+		times := map[string]int64{}
+		err := v.Briefly(ctx, func(ctx context.Context) error {
+			dirs, err := v.List(ctx, image.Folder)
+			for _, d := range dirs {
+				if d.Type == volume.Directory {
+					times[d.Name] = d.Ctime
+				}
+			}
+			return err
+		})
+		if all[v.ID] = times; err != nil {
+			all[v.ID] = last[v.ID]
+		}
+	}
+	return all
 }
 
 // Run does the scheduled work for the volumes that this node leads, until ctx ends.
@@ -37,6 +67,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer tick.Stop()
 	rounds := map[volume.ID]progress{}
 	var inv inventory
+	var dirs directoryTimes
 	var read time.Time
 	for {
 		select {
@@ -47,6 +78,10 @@ func (s *Service) Run(ctx context.Context) {
 		s.watchTestCopy()
 		volumes := s.ledVolumes()
 		if len(volumes) > 0 && time.Since(read) >= inventoryEvery {
+			// The directories come first: if they show a restore, the configurations show its lock or its end.
+			if s.proxmox.Present() {
+				dirs = s.readDirectoryTimes(ctx, dirs)
+			}
 			if now, err := s.readInventory(""); err == nil { // otherwise the next round reports it
 				inv = now
 			}
@@ -56,9 +91,9 @@ func (s *Service) Run(ctx context.Context) {
 		rounds = map[volume.ID]progress{}
 		for _, v := range volumes {
 			p := last[v.ID]
-			if settings := s.allSettings(); p.due(v.ID, s.node.WallClock(), settings, inv) {
+			if settings := s.allSettings(); p.due(v.ID, s.node.WallClock(), settings, inv, dirs) {
 				p = progress{began: time.Now(), next: time.Now().Add(idleRoundEvery), settings: settings, inventory: inv,
-					wall: s.node.WallClock(), locked: p.locked}
+					directories: dirs, wall: s.node.WallClock(), locked: p.locked}
 				if !v.runRound(ctx, &p) {
 					p.next = time.Now().Add(retryAfter)
 				}
@@ -90,12 +125,13 @@ func (s *Service) allSettings() map[volume.ID]map[string]string {
 	return all
 }
 
-func (p progress) due(id volume.ID, wall time.Time, settings map[volume.ID]map[string]string, inv inventory) bool {
+func (p progress) due(id volume.ID, wall time.Time, settings map[volume.ID]map[string]string, inv inventory, dirs directoryTimes) bool {
 	for key, value := range settings[id] {
 		isSchedule := key == cluster.PointsSetting || strings.HasPrefix(key, cluster.PointsPrefix)
 		if s := decodeSchedule(value); isSchedule && s != nil && s.slot(wall) != s.slot(p.wall) {
 			return true
 		}
 	}
-	return !time.Now().Before(p.next) || !maps.EqualFunc(settings, p.settings, maps.Equal) || !inv.equals(p.inventory)
+	return !time.Now().Before(p.next) || !maps.EqualFunc(settings, p.settings, maps.Equal) ||
+		!inv.equals(p.inventory) || !maps.EqualFunc(dirs, p.directories, maps.Equal)
 }

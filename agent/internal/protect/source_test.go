@@ -132,6 +132,28 @@ func TestRestore_FromTwoTrashes(t *testing.T) {
 	}
 }
 
+// Goal: the trash knows a disk that has replaced another of the same name, although the guest's configuration has not
+// changed. Method: qmrestore --force a minute later. It frees the disk in the other volume last, so that volume's record counts.
+func TestRestore_AfterDiskWasReplaced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, bulk := newSpreadSite(t, 7522)
+		disk := diskPath(100, 0)
+		time.Sleep(time.Minute)
+		s.free(disk)
+		s.write(disk, "replaced")
+		time.Sleep(time.Minute)
+
+		s.writeProxmox(confFile, "memory: 128\n")
+		s.free(disk)
+		time.Sleep(time.Second)
+		bulk.free(disk)
+		s.restore(control.RestoreRequest{Guest: "100"})
+		s.expect(disk, "replaced")
+		bulk.expect(disk, "data")
+	})
+}
+
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)

@@ -133,6 +133,9 @@ func (c restoreCheck) checkRestoredDisks(target int) {
 func (c restoreCheck) checkOtherDisks(target int) {
 	for source, had := range c.before.disks {
 		isRestored := slices.ContainsFunc(c.want.configs[c.vmid].Disks(), func(d pve.ConfigDisk) bool { return diskOf(c.want.at(c.vmid, d.Key)) == diskOf(had) })
+		// After a failed qmrestore --force, an undo point has the disks that are left over, and no configuration names them.
+		isRestored = isRestored || len(c.want.attached(c.vmid)) == 0 && ownerOf(source) == c.vmid &&
+			diskOf(c.want.disks[source]) == diskOf(had) && c.after.disks[source] == c.want.disks[source]
 		if c.after.disks[source] != had && (c.before.isShared(target, source) || !isRestored && !c.done.ReplacesOther) {
 			c.fail("%s had %q, and has %q", source, had, c.after.disks[source])
 		}

@@ -32,6 +32,7 @@ func simulations() []string {
 		"TestMixed", "TestSim", "TestSim_Witness", "TestSim_Guests", "TestSim_Snapshots", "TestSim_NearReads", "TestSim_Fence",
 		"TestSurvive_Seeds", "TestSnapshotAcross_UnderFaults", "TestPoints_UnderFaults", "TestMirror_UnderFaults",
 		"TestSpreadPoints_UnderFaults", "TestSpreadCopies_UnderFaults", "TestSim_Starts", "TestSim_WrongBlock", "TestSim_Space",
+		"TestSim_GuestLives",
 	}
 }
 

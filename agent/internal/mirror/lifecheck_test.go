@@ -130,13 +130,27 @@ func (c restoreCheck) checkRestoredDisks(target int) {
 	}
 }
 
+// mayChange reports whether the restore covers a disk that the guest had before it.
+func (c restoreCheck) mayChange(source string) bool {
+	config, disk := c.want.configs[c.vmid], diskOf(c.before.disks[source])
+	isAsWanted := ownerOf(source) == c.vmid && c.after.disks[source] == c.want.disks[source]
+	switch {
+	case c.done.ReplacesOther:
+		return true
+	case slices.ContainsFunc(config.Disks(), func(d pve.ConfigDisk) bool { return diskOf(c.want.at(c.vmid, d.Key)) == disk }):
+		return true
+	case len(c.want.attached(c.vmid)) == 0: // after a failed qmrestore --force, an undo point has the disks that are left over
+		return isAsWanted && diskOf(c.want.disks[source]) == disk
+	}
+	// Such a guest has also lost its name and its UUID, so nothing tells it from another one with its number.
+	return (isNameless(config) || isNameless(c.before.configs[c.vmid])) && isAsWanted && c.done.Undo != ""
+}
+
+func isNameless(c pve.GuestConfig) bool { return c.Name() == "" && c.Value("smbios1") == "" }
+
 func (c restoreCheck) checkOtherDisks(target int) {
 	for source, had := range c.before.disks {
-		isRestored := slices.ContainsFunc(c.want.configs[c.vmid].Disks(), func(d pve.ConfigDisk) bool { return diskOf(c.want.at(c.vmid, d.Key)) == diskOf(had) })
-		// After a failed qmrestore --force, an undo point has the disks that are left over, and no configuration names them.
-		isRestored = isRestored || len(c.want.attached(c.vmid)) == 0 && ownerOf(source) == c.vmid &&
-			diskOf(c.want.disks[source]) == diskOf(had) && c.after.disks[source] == c.want.disks[source]
-		if c.after.disks[source] != had && (c.before.isShared(target, source) || !isRestored && !c.done.ReplacesOther) {
+		if c.after.disks[source] != had && (c.before.isShared(target, source) || !c.mayChange(source)) {
 			c.fail("%s had %q, and has %q", source, had, c.after.disks[source])
 		}
 	}

@@ -228,6 +228,20 @@ func (m *spaceModel) take(bytes int64) {
 	}
 }
 
+// logBytes returns the size of the log on the first limited node, or 0.
+func (m *spaceModel) logBytes() (sum int64) {
+	if len(m.limited) == 0 {
+		return 0
+	}
+	fsys := m.nodes[m.limited[0]-1].disk.FS()
+	for _, name := range filesBelow(fsys, "log") {
+		if info, err := fsys.Stat(name); err == nil { // otherwise the agent has just removed it
+			sum += info.SizeBytes
+		}
+	}
+	return sum
+}
+
 // blocksWrites reports whether the volume is full once its limit is reached.
 func (m *spaceModel) blocksWrites() bool { return len(m.limited) != 1 || m.dataNodes == 2 }
 
@@ -262,6 +276,8 @@ func (m *spaceModel) passingShortages() {
 func (m *spaceModel) lastingShortage() {
 	const needMiB = modelSpareMiB + 3*oldItemMiB - 3
 	defer m.startLightGuest(m.anyHolder())()
+	logBefore, logPeak := m.logBytes(), int64(0)
+	stopSampling := m.every(250*time.Millisecond, func() { logPeak = max(logPeak, m.logBytes()) })
 	if turn := 0; m.rng.IntN(2) == 0 {
 		defer m.every(7*time.Second, func() {
 			turn++
@@ -287,7 +303,12 @@ func (m *spaceModel) lastingShortage() {
 		}
 	}
 	time.Sleep(45 * time.Second)
-	m.expectDeleted("after the shortage", 2, 5)
+	stopSampling()
+	most := oldItems - 1
+	if logPeak-logBefore >= 2*oldItemMiB*mib { // the end of each merge goes through the log, which is much beside such small items
+		most++
+	}
+	m.expectDeleted("after the shortage", 2, most)
 	st := m.status(1)
 	for _, p := range st.Health.Problems {
 		if p.Check == "node-full" || p.Check == "replica-behind" {

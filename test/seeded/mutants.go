@@ -113,9 +113,14 @@ func mutantsCommand(r *runner, s settings) error {
 	}
 	var survivors []string
 	var catches []job
+	var failures []error
 	for _, m := range all {
-		if err := r.buildMutant(m); err != nil {
-			return err
+		if err := r.buildMutant(m); r.ctx.Err() != nil {
+			return r.ctx.Err()
+		} else if err != nil { // the others still run, because that takes long
+			failures = append(failures, err)
+			fmt.Fprintf(r.out, "%-30s DOES NOT BUILD\n", m.name)
+			continue
 		}
 		caught, took, err := r.hunt(m, s.seeds)
 		if err != nil {
@@ -130,9 +135,9 @@ func mutantsCommand(r *runner, s settings) error {
 		catches = append(catches, caught.job)
 	}
 	if len(survivors) > 0 {
-		return fmt.Errorf("no test catches %s: add a fault or a check to the simulation", strings.Join(survivors, ", "))
+		failures = append(failures, fmt.Errorf("no test catches %s: add a fault or a check to the simulation", strings.Join(survivors, ", ")))
 	}
-	if err := r.confirm(catches); err != nil {
+	if err := errors.Join(append(failures, r.confirm(catches))...); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(r.out, "all %d mutants are caught, by runs that pass without them\n", len(all))
@@ -157,6 +162,9 @@ func (r *runner) hunt(m mutant, seeds int) (caught *outcome, took time.Duration,
 
 // confirm runs jobs without any mutant. One that fails even then has caught nothing.
 func (r *runner) confirm(jobs []job) error {
+	if len(jobs) == 0 {
+		return nil
+	}
 	var pkgs []string
 	for _, j := range jobs {
 		pkgs = append(pkgs, j.pkg)

@@ -75,13 +75,17 @@ func (m *mixed) interruptPoolDirMove(id uint64, pool string) {
 	m.watch.reached(diskChangeInterrupted)
 }
 
+// moveLimit bounds a replica's move. At the lowest rate it gains only slowly on the guests' writes, and the agent
+// reports it as stuck after this time.
+const moveLimit = 5 * time.Minute
+
 // awaitAfterMoves is awaitProgress for what has to wait for the replicas' moves. They move in turn, so each has
-// progressLimit for that. Meanwhile the volume keeps its pool.
+// moveLimit for that. Meanwhile the volume keeps its pool.
 func (m *mixed) awaitAfterMoves(failure string, obstacle func() string) {
 	m.pools.staying.Store(true)
 	defer m.pools.staying.Store(false)
 	for i := range m.dataNodes {
-		m.awaitProgress("a replica's move does not end", func() string {
+		m.awaitWithin(moveLimit, "a replica's move does not end", func() string {
 			if status := m.volumeStatus(); status.Replicas[i].PoolMove != nil {
 				return fmt.Sprint(describeMoves(status))
 			}

@@ -44,7 +44,12 @@ func (w *workload) checkProgress() {
 // awaitProgress waits until obstacle returns "".
 func (m *mixed) awaitProgress(failure string, obstacle func() string) {
 	m.t.Helper()
-	for end := time.Now().Add(progressLimit); ; time.Sleep(250 * time.Millisecond) {
+	m.awaitWithin(progressLimit, failure, obstacle)
+}
+
+func (m *mixed) awaitWithin(limit time.Duration, failure string, obstacle func() string) {
+	m.t.Helper()
+	for end := time.Now().Add(limit); ; time.Sleep(250 * time.Millisecond) {
 		left := obstacle()
 		switch {
 		case m.t.Failed():
@@ -52,7 +57,7 @@ func (m *mixed) awaitProgress(failure string, obstacle func() string) {
 		case left == "":
 			return
 		case time.Now().After(end):
-			m.t.Fatalf("no progress: %s after %s: %s", failure, progressLimit, left)
+			m.t.Fatalf("no progress: %s after %s: %s", failure, limit, left)
 		}
 	}
 }

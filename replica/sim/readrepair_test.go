@@ -190,8 +190,8 @@ func endWithOwnCRC(block []byte) {
 }
 
 // Goal: a primary never repairs a block with an older version that has the same checksum. Method: the
-// block ends with its own CRC-32C, like PostgreSQL's pg_control. The replica that is asked first has a
-// slow log, and has not applied the last write.
+// primary keeps CRCs, as for a downgrade, and the block ends with its own, like PostgreSQL's pg_control.
+// The replica that is asked first has a slow log, and has not applied the last write.
 func TestCluster_ReadRepairSkipsOlderVersion(t *testing.T) {
 	t.Parallel()
 	version := func(n int) []byte {
@@ -204,6 +204,12 @@ func TestCluster_ReadRepairSkipsOlderVersion(t *testing.T) {
 		c := New(t, 96, 3, summed)
 		vol := c.Volume("v")
 		c.Transfer(vol, 1)
+		c.wait("the change to CRCs", func() bool {
+			c.gather()
+			d, err := c.Node(1).PrepareDowngrade("0.5.0")
+			c.must(err)
+			return len(d.Obstacles) == 0 && d.WaitsFor == ""
+		})
 		f := c.create(vol, "f")
 		write := func(n int) {
 			if res, err := c.Do(1, vol, writeOp(f, 0, version(n)), time.Second); err != nil || res.Err != volume.OK {

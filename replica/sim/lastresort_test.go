@@ -129,3 +129,27 @@ func TestLastResort_OlderSecondary(t *testing.T) {
 		g.expect("1.raw trash")
 	})
 }
+
+// Goal: the space that a local merge has left to the next checkpoint returns at once when the pool needs it.
+// Method: another program takes all free space after the merge, an hour before that checkpoint is due.
+func TestLastResort_MergeAwaitsCheckpoint(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const reserve = 64 * mib
+		c := New(t, 10601, 3, largeEntries, func(o *replica.Options) {
+			o.ReserveBytes, o.CheckpointInterval, o.SegmentBytes = reserve, time.Hour, 32*mib // the log needs no checkpoint
+		})
+		g := c.guestDir("v")
+		c.gather()
+		g.write("disk.raw", 16*mib)
+		g.point("disk.raw", "before")
+		g.write("disk.raw", 16*mib)
+		c.must(c.Node(1).DeleteSnapshot(t.Context(), "v", "before", []string{"images/100/disk.raw"}))
+		time.Sleep(10 * time.Second)
+		for _, id := range nodesUpTo(3) {
+			c.LimitFreeSpace(id, reserve-mib)
+		}
+		time.Sleep(2 * time.Second)
+		g.expectWrite("next.raw", 4*mib, volume.OK)
+	})
+}

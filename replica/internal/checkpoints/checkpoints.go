@@ -63,6 +63,8 @@ func (s *scheduler) checkpoint(ctx context.Context) {
 		} else if g.ID == cluster.Group || time.Since(at) >= s.Interval || g.ReplayedMuch() {
 			s.last[g.ID] = time.Now()
 			g.Checkpoint(ctx)
+		} else if s.withholdsSpace(g) {
+			s.checkpointForSpace(ctx, g)
 		} else {
 			g.Flush(ctx)
 		}
@@ -70,6 +72,12 @@ func (s *scheduler) checkpoint(ctx context.Context) {
 			g.Volume.CloseClean()
 		}
 	}
+}
+
+// withholdsSpace reports whether a volume's next checkpoint frees more than the pool has left. Writes would
+// otherwise wait for it, because that space counts as free, and so nothing is deleted.
+func (s *scheduler) withholdsSpace(g *local.Replica) bool {
+	return g.Volume != nil && g.Volume.RetainedBytes() > s.Space.Of(s.pool).AboveReserve()
 }
 
 // idleLogBytes is how much log is retained while no replica is known to need it. A new primary can
@@ -99,7 +107,7 @@ func (s *scheduler) compactLog(ctx context.Context) {
 	for g := range s.Replicas.In(s.pool) {
 		blocksSpace := tight && slices.Contains(s.WAL.Oldest(), g.ID)
 		if !compact(g, limit, full, blocksSpace) {
-			s.checkpointForLog(ctx, g)
+			s.checkpointForSpace(ctx, g)
 		}
 	}
 }
@@ -130,8 +138,8 @@ func compact(g groupLog, limit int64, full, blocksSpace bool) bool {
 	return index == 0 || g.CompactTo(index)
 }
 
-// checkpointForLog takes a checkpoint so that the log can be compacted.
-func (s *scheduler) checkpointForLog(ctx context.Context, g *local.Replica) {
+// checkpointForSpace takes a checkpoint so that the log can be compacted, or the source of a merge freed.
+func (s *scheduler) checkpointForSpace(ctx context.Context, g *local.Replica) {
 	if began := s.Clock(); s.Space.Of(s.pool).FreeBytes() >= s.ReserveBytes || began >= s.restUntil[g.ID] {
 		s.last[g.ID] = time.Now()
 		g.Checkpoint(ctx)
@@ -140,7 +148,7 @@ func (s *scheduler) checkpointForLog(ctx context.Context, g *local.Replica) {
 	}
 }
 
-// On a full disk, compactLog pauses after a checkpoint, which may have failed for lack of space.
+// On a full disk, checkpointForSpace pauses after a checkpoint, which may have failed for lack of space.
 // The pause is fullCheckpointShare times the duration of the checkpoint, and at least
 // fullCheckpoints. That minimum is only a second, because writes may be waiting for the next
 // checkpoint.

@@ -230,3 +230,26 @@ func TestCluster_ReadRepairSkipsOlderVersion(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a vote without the only good copy fails no read, although all replicas are up to date at its end.
+// Method: the node with that copy returns while a slow log delays the vote of the other two.
+func TestCluster_ReadRepairAsksReturningReplica(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 97, 3, summed)
+		vol := c.Volume("v")
+		c.Transfer(vol, 1)
+		f := c.create(vol, "f")
+		c.writeSlots(1, vol, f, 1, 0)
+		time.Sleep(3 * time.Second)
+		c.Crash(2)
+		time.Sleep(time.Second)
+		c.damage(1, vol, f, 9, "!")
+		c.damage(3, vol, f, 9, "?")
+		c.slowDisk(3, 400*time.Millisecond)
+		time.AfterFunc(50*time.Millisecond, func() { c.Start(2) })
+		if res, err := c.Do(1, vol, readOp(f, 0, 65536), 10*time.Second); err != nil || !bytes.Equal(res.Data, pattern(0)) {
+			t.Errorf("the read returns %d bytes: %v, errno %d", len(res.Data), err, res.Err)
+		}
+	})
+}

@@ -185,8 +185,7 @@ func (w *repairWorker) refill() []jobKey {
 // connections returns numbers that change when the leader does, or another replica reconnects. On the
 // leader they also change when a replica has caught up.
 func (vf *Verifier) connections(g *Replica) []uint64 {
-	current, _ := vf.currentPeers(g)
-	numbers := []uint64{g.Term(), uint64(current)}
+	numbers := []uint64{g.Term(), vf.currentPeers(g)}
 	for _, id := range g.Voters().All() {
 		if id != vf.Self && vf.Net.Connected(id) {
 			numbers = append(numbers, id, vf.Host.Connection(id))
@@ -195,13 +194,24 @@ func (vf *Verifier) connections(g *Replica) []uint64 {
 	return numbers
 }
 
+// currentPeers returns how many other replicas with data this leader can compare with.
+func (vf *Verifier) currentPeers(g *Replica) (count uint64) {
+	st, _ := g.Status()
+	for _, id := range st.DataNodes() {
+		if id != vf.Self && canCompare(st.Members[id]) && vf.Net.Connected(id) {
+			count++
+		}
+	}
+	return count
+}
+
 // attempt repairs one extent of a job. retry reports that the job has to pause, unless it is finished.
 func (w *repairWorker) attempt(ctx context.Context, key jobKey, j *job) (retry bool, err error) {
 	switch key.kind {
 	case badExtent:
 		return true, w.repairBad(ctx, key.at)
 	case uncheckedExtent:
-		_, _, failure := w.vf.askRepair(ctx, w.g, key.at.ID, key.at.Offset)
+		_, failure := w.vf.askRepair(ctx, w.g, key.at.ID, key.at.Offset)
 		if failure == nil {
 			w.g.repairs.removeUnchecked(key.at)
 		}
@@ -219,7 +229,7 @@ func (w *repairWorker) repairBad(ctx context.Context, at volume.ExtentAt) error 
 		return err
 	}
 	if !done {
-		_, _, err = vf.askRepair(ctx, g, at.ID, at.Offset)
+		_, err = vf.askRepair(ctx, g, at.ID, at.Offset)
 	}
 	// A secondary may have yet to apply the repair.
 	if _, err := g.Volume.Recheck(at.ID, at.Offset, g.Leads() && (err == nil || errors.Is(err, errTooFewReplicas))); err != nil {
@@ -238,18 +248,18 @@ func (w *repairWorker) repairLost(ctx context.Context, o volume.LostObject, j *j
 		w.logOf(o).Error("a file of the replica was removed, cut short or replaced by an older copy", "event", "verify-damage",
 			"what", string(volume.PartMissing), "repair", true)
 	}
-	next, repaired, err := w.vf.askRepair(ctx, w.g, o.ID, j.next)
+	res, err := w.vf.askRepair(ctx, w.g, o.ID, j.next)
 	switch {
 	case err != nil:
 		w.logOf(o).Debug("the repair of a lost object waits", "err", err)
 		return true
-	case next != 0:
-		if !repaired {
+	case res.next != 0:
+		if !res.repaired {
 			if j.damaged++; j.damaged == 1 {
 				j.resume = j.next
 			}
 		}
-		j.next = next
+		j.next = res.next
 		return false
 	case j.damaged == 0:
 		w.repaired = append(w.repaired, o)

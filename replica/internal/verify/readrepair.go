@@ -111,13 +111,13 @@ func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 	if fetched == repaired || err != nil {
 		return repaired, err
 	}
-	_, _, err = vf.askRepair(ctx, g, at.ID, at.Offset)
+	res, err := vf.askRepair(ctx, g, at.ID, at.Offset)
 	switch {
 	case !g.Leads():
 		return undecided, group.ErrNotPrimary // the leader answers the read sooner than the repair is applied here
 	case errors.Is(err, errNotLeader):
 		return undecided, err
-	case err == nil && vf.allUpToDate(g):
+	case err == nil && res.isFinal:
 		g.shortOfCopies.end()
 		return unrepairable, nil
 	case fetched == awaitsDisk && g.awaitingDisk.lasted(began) < spinUpWait:
@@ -126,26 +126,6 @@ func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 		return unrepairable, nil
 	}
 	return undecided, nil
-}
-
-// currentPeers returns how many other replicas with data this leader can compare with, and how many
-// there are.
-func (vf *Verifier) currentPeers(g *Replica) (current, all int) {
-	st, _ := g.Status()
-	for _, id := range st.DataNodes() {
-		if id == vf.Self {
-			continue
-		}
-		if all++; canCompare(st.Members[id]) && vf.Net.Connected(id) {
-			current++
-		}
-	}
-	return current, all
-}
-
-func (vf *Verifier) allUpToDate(g *Replica) bool {
-	current, all := vf.currentPeers(g)
-	return current == all
 }
 
 // repairByChecksum asks the other replicas for the extent, until all its bad blocks are repaired.

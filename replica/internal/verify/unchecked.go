@@ -25,12 +25,12 @@ func (vf *Verifier) confirmBlock(ctx context.Context, g *Replica, bad *volume.Ba
 		return undecided, group.ErrNotPrimary
 	}
 	at, began := volume.ExtentOf(bad), time.Now()
-	next, right, err := vf.repairFor(ctx, g, vf.Self, at.ID, at.Offset)
+	res, err := vf.repairFor(ctx, g, vf.Self, at.ID, at.Offset)
 	switch {
 	case errors.Is(err, errNotLeader):
 		return undecided, err
 	case err == nil:
-		if g.alone.end(); !right && next == at.Offset+volume.ExtentBytes { // or else the extent is gone
+		if g.alone.end(); !res.repaired && res.next == at.Offset+volume.ExtentBytes { // or else the extent is gone
 			return undecided, nil
 		}
 		g.Volume.Tolerate(at.ID, at.Offset) // a write may have come before its checksums

@@ -3,6 +3,7 @@
 # A check that has passed on this commit is not repeated, so the same command continues after an interruption.
 set -eu
 exec </dev/null
+unset MAKEFLAGS # after make -i, say, every check would pass
 if [ -n "$(git status --porcelain)" ]; then
     echo "make qualify: this tree has changes, so no commit would be qualified: commit or remove them" >&2
     exit 2
@@ -21,7 +22,7 @@ for check; do
     echo "=== make $check"
     rm -f "$name.FAILED"
     # shellcheck disable=SC2086 # a target, and its variables
-    ${MAKE:-make} -j 1 $check >"$name.log" 2>&1 || result=FAILED
+    make -j 1 $check >"$name.log" 2>&1 || result=FAILED
     printf '%s after %4d minutes: make %s\n' $result $((($(date +%s) - began + 30) / 60)) "$check" >"$name.$result"
 done
 

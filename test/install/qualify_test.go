@@ -9,7 +9,7 @@ import (
 )
 
 // Goal: make qualify continues after a failure, and repeats only what has not passed on this commit. Method: its script
-// in a repository whose Makefile notes each run.
+// in a repository whose Makefile notes each run, below a make that ignores errors and only prints commands.
 func TestQualify(t *testing.T) {
 	script, err := filepath.Abs("../qualify.sh")
 	if err != nil {
@@ -32,7 +32,7 @@ func TestQualify(t *testing.T) {
 		{commit, "one two three1", "make two", true},
 		{"echo >>Makefile", "", "this tree has changes", false},
 	} {
-		cmd := exec.Command("sh", "-ec", step.before+`; : >runs; MAKEFLAGS= "$0" results one two 'three X=1'`, script)
+		cmd := exec.Command("sh", "-ec", step.before+`; : >runs; MAKEFLAGS=in "$0" results one two 'three X=1'`, script)
 		cmd.Dir = dir
 		out, err := cmd.CombinedOutput()
 		runs, _ := os.ReadFile(filepath.Join(dir, "runs"))

@@ -253,3 +253,44 @@ func TestCluster_ReadRepairAsksReturningReplica(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a read waits for the only good copy in each absence of its node, but only the first read of an absence does.
+// Method: that node is away for long, returns, and restarts within the same minute.
+func TestCluster_ReadRepairWaitsInEachAbsence(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 98, 3, summed)
+		vol := c.Volume("v")
+		c.Transfer(vol, 1)
+		files := []volume.Attr{c.create(vol, "f"), c.create(vol, "g"), c.create(vol, "h")}
+		for _, f := range files {
+			c.writeSlots(1, vol, f, 1, 0)
+		}
+		time.Sleep(3 * time.Second)
+		readDamaged := func(f volume.Attr) (succeeds bool, took time.Duration) {
+			c.damage(1, vol, f, 9, "!")
+			c.damage(3, vol, f, 9, "?")
+			began := time.Now()
+			res, err := c.Do(1, vol, readOp(f, 0, 65536), 10*time.Second)
+			return err == nil && bytes.Equal(res.Data, pattern(0)), time.Since(began)
+		}
+
+		c.Crash(2)
+		time.Sleep(time.Second)
+		if succeeds, took := readDamaged(files[0]); succeeds || took < 3*time.Second {
+			t.Errorf("the first read of an absence takes %s, and succeeds: %t", took, succeeds)
+		}
+		if succeeds, took := readDamaged(files[1]); succeeds || took > time.Second {
+			t.Errorf("the second read of an absence takes %s, and succeeds: %t", took, succeeds)
+		}
+		c.Start(2)
+		time.Sleep(10 * time.Second)
+
+		c.Crash(2)
+		time.Sleep(time.Second)
+		time.AfterFunc(time.Second, func() { c.Start(2) })
+		if succeeds, took := readDamaged(files[2]); !succeeds {
+			t.Errorf("a read during the restart fails after %s", took)
+		}
+	})
+}

@@ -182,13 +182,14 @@ func (w *repairWorker) refill() []jobKey {
 	return keys
 }
 
-// connections returns numbers that change when the leader does, or another replica reconnects. On the
-// leader they also change when a replica has caught up.
+// connections returns numbers that change when the leader does, or another replica leaves or reconnects.
+// On the leader they also change when a replica has caught up.
 func (vf *Verifier) connections(g *Replica) []uint64 {
 	numbers := []uint64{g.Term(), vf.currentPeers(g)}
 	for _, id := range g.Voters().All() {
-		if id != vf.Self && vf.Net.Connected(id) {
-			numbers = append(numbers, id, vf.Host.Connection(id))
+		numbers = append(numbers, vf.Host.Connection(id)) // it also tells one absence from the next
+		if vf.Net.Connected(id) {
+			numbers = append(numbers, id)
 		}
 	}
 	return numbers

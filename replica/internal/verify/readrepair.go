@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -103,7 +104,7 @@ func (g *Replica) failUnlessUnsettled(err error) error {
 
 // repairBlock makes one attempt to repair the extent of a damaged block.
 //
-// While replicas are missing, only the first reads wait for them. Otherwise a resync or an export would
+// In each absence of a replica, only the first reads wait for it. Otherwise a resync or an export would
 // take seconds for each damaged extent.
 func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, bad *volume.BadBlock) (outcome, error) {
 	at, began := volume.ExtentOf(bad), time.Now()
@@ -112,6 +113,7 @@ func (vf *Verifier) repairBlock(ctx context.Context, g *Replica, bad *volume.Bad
 		return repaired, err
 	}
 	res, err := vf.askRepair(ctx, g, at.ID, at.Offset)
+	g.shortOfCopies.endIfChanged(vf.connections(g))
 	switch {
 	case !g.Leads():
 		return undecided, group.ErrNotPrimary // the leader answers the read sooner than the repair is applied here
@@ -164,6 +166,7 @@ func (vf *Verifier) repairByChecksum(ctx context.Context, g *Replica, file volum
 type alonePeriod struct {
 	mu          sync.Mutex
 	first, last time.Time
+	connections []uint64
 }
 
 // lasted notes a failed attempt that began at the given time, and returns the length of the period. A
@@ -176,6 +179,15 @@ func (a *alonePeriod) lasted(began time.Time) time.Duration {
 	}
 	a.last = time.Now()
 	return a.last.Sub(a.first)
+}
+
+// endIfChanged ends the period if the result of Verifier.connections has changed since the last call.
+func (a *alonePeriod) endIfChanged(connections []uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !slices.Equal(a.connections, connections) {
+		a.last, a.connections = time.Time{}, connections
+	}
 }
 
 func (a *alonePeriod) end() {

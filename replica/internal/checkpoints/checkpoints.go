@@ -63,7 +63,7 @@ func (s *scheduler) checkpoint(ctx context.Context) {
 		} else if g.ID == cluster.Group || time.Since(at) >= s.Interval || g.ReplayedMuch() {
 			s.last[g.ID] = time.Now()
 			g.Checkpoint(ctx)
-		} else if s.withholdsSpace(g) {
+		} else if s.withholdsSpace(g) && !s.rests(g) {
 			s.checkpointForSpace(ctx, g)
 		} else {
 			g.Flush(ctx)
@@ -106,7 +106,7 @@ func (s *scheduler) compactLog(ctx context.Context) {
 	// Groups that are out of service are not listed. Package local parks their entries.
 	for g := range s.Replicas.In(s.pool) {
 		blocksSpace := tight && slices.Contains(s.WAL.Oldest(), g.ID)
-		if !compact(g, limit, full, blocksSpace) {
+		if !compact(g, limit, full, blocksSpace) && !s.rests(g) {
 			s.checkpointForSpace(ctx, g)
 		}
 	}
@@ -140,12 +140,16 @@ func compact(g groupLog, limit int64, full, blocksSpace bool) bool {
 
 // checkpointForSpace takes a checkpoint so that the log can be compacted, or the source of a merge freed.
 func (s *scheduler) checkpointForSpace(ctx context.Context, g *local.Replica) {
-	if began := s.Clock(); s.Space.Of(s.pool).FreeBytes() >= s.ReserveBytes || began >= s.restUntil[g.ID] {
-		s.last[g.ID] = time.Now()
-		g.Checkpoint(ctx)
-		now := s.Clock()
-		s.restUntil[g.ID] = now + max(fullCheckpoints, fullCheckpointShare*(now-began))
-	}
+	began := s.Clock()
+	s.last[g.ID] = time.Now()
+	g.Checkpoint(ctx)
+	now := s.Clock()
+	s.restUntil[g.ID] = now + max(fullCheckpoints, fullCheckpointShare*(now-began))
+}
+
+// rests reports whether the disk is full, and the group's last checkpointForSpace too recent for another.
+func (s *scheduler) rests(g *local.Replica) bool {
+	return s.Space.Of(s.pool).FreeBytes() < s.ReserveBytes && s.Clock() < s.restUntil[g.ID]
 }
 
 // On a full disk, checkpointForSpace pauses after a checkpoint, which may have failed for lack of space.

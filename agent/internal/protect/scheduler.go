@@ -3,11 +3,14 @@ package protect
 import (
 	"context"
 	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/agent/internal/store"
 	"trinas/replica/cluster"
 	"trinas/replica/volume"
 )
@@ -37,28 +40,39 @@ type progress struct {
 // replaced by another of the same name, which no configuration does.
 type directoryTimes map[volume.ID]map[string]int64
 
-// readDirectoryTimes reads the volumes with a trash. One that does not answer keeps its last times.
+// readDirectoryTimes reads the volumes with a trash, all at once, so that those that do not answer share one
+// wait. They keep their last times.
 func (s *Service) readDirectoryTimes(ctx context.Context, last directoryTimes) directoryTimes {
-	all := directoryTimes{}
-	for _, v := range s.client.Volumes() {
-		if s.node.TrashTime(v.ID) == 0 {
-			continue
-		}
-		times := map[string]int64{}
-		err := v.Briefly(ctx, func(ctx context.Context) error {
-			dirs, err := v.List(ctx, image.Folder)
-			for _, d := range dirs {
-				if d.Type == volume.Directory {
-					times[d.Name] = d.Ctime
-				}
+	volumes := slices.DeleteFunc(s.client.Volumes(), func(v store.Volume) bool { return s.node.TrashTime(v.ID) == 0 })
+	times := make([]map[string]int64, len(volumes))
+	var reading sync.WaitGroup
+	for i, v := range volumes {
+		reading.Go(func() {
+			var err error
+			if times[i], err = listDirectoryTimes(ctx, v); err != nil {
+				times[i] = last[v.ID]
 			}
-			return err
 		})
-		if all[v.ID] = times; err != nil {
-			all[v.ID] = last[v.ID]
-		}
+	}
+	reading.Wait()
+	all := directoryTimes{}
+	for i, v := range volumes {
+		all[v.ID] = times[i]
 	}
 	return all
+}
+
+func listDirectoryTimes(ctx context.Context, v store.Volume) (map[string]int64, error) {
+	times := map[string]int64{}
+	return times, v.Briefly(ctx, func(ctx context.Context) error {
+		dirs, err := v.List(ctx, image.Folder)
+		for _, d := range dirs {
+			if d.Type == volume.Directory {
+				times[d.Name] = d.Ctime
+			}
+		}
+		return err
+	})
 }
 
 // Run does the scheduled work for the volumes that this node leads, until ctx ends.

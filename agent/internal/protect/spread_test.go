@@ -2,6 +2,7 @@ package protect
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -220,6 +221,33 @@ func TestSpread_VolumeDown(t *testing.T) {
 		s.restore(control.RestoreRequest{Guest: "100", From: first.ID, As: "900"})
 		if bulk.expect(diskPath(900, 0), "data"); s.guest("100").PointCount < 2 {
 			t.Errorf("%+v", s.guest("100"))
+		}
+	})
+}
+
+// Goal: volumes on a frozen node delay the scheduler's check by one wait, however many they are.
+func TestSpread_FrozenVolumesShareOneWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 7516, true)
+		var frozen uint64
+		for i := range 6 {
+			name := fmt.Sprint("bulk", i)
+			v, err := s.Node(1).CreateVolume(t.Context(), name, 1)
+			s.must(err)
+			s.must(s.Node(1).SetTrash(t.Context(), name, day))
+			time.Sleep(5 * time.Second)
+			frozen = s.Primary(v.ID) // each node gets two of them
+		}
+		s.create(100, "shop")
+		s.Pause(frozen)
+		defer s.Resume(frozen)
+		time.Sleep(10 * time.Second)
+
+		began := time.Now()
+		times := s.service(s.Primary(s.vol)).readDirectoryTimes(t.Context(), nil)
+		if took := time.Since(began); took.Truncate(time.Second) != store.OtherWait || times[s.vol]["100"] == 0 {
+			t.Errorf("after %s, the times are %v", took, times)
 		}
 	})
 }

@@ -18,7 +18,7 @@ again() { awk -v call="$1:" '$1 == call && $3 > $2 { print "yes" }' /proc/self/m
 written() { for _ in $(seq $blocks); do printf "%-4096s" ""; done | tr ' ' 3; }
 
 # One connection, as many have it; names stay known, so that the REMOVE itself is what waits.
-mount_volume 127.0.0.1 /mnt nconnect=1,actimeo=600 || exit 1
+mount_volume 127.0.0.1 /mnt nconnect=1,lookupcache=all,actimeo=600 || exit 1
 ok "files" sh -c "head -c $((blocks * 4096)) /dev/zero >/mnt/disk && : >/mnt/gone && sync"
 python3 blocks.py /mnt $blocks >/tmp/ready 2>/tmp/wrong &
 writers=$!

@@ -32,6 +32,7 @@ func (w *workload) checkProgress() {
 	clear(w.lasting.failed)
 	w.expectAll()
 	w.awaitProgress("health does not name what remains", w.healthMismatch)
+	w.awaitBadBlocks()
 	w.guests.mustContinue(progressLimit, w.serving()...)
 	for _, id := range nodesUpTo(w.dataNodes) {
 		if w.pools.down[id-1].Load() {
@@ -113,21 +114,10 @@ func (m *mixed) awaitMerges() {
 // healthMismatch returns what a working node's health omits, or wrongly says about the service.
 func (m *mixed) healthMismatch() string {
 	for _, through := range m.serving() {
-		st := m.c.status(through)
-		h := st.Health
-		says := func(check, words string) bool {
-			return slices.ContainsFunc(h.Problems, func(p replica.Problem) bool {
-				return strings.HasPrefix(p.Check, check) && strings.Contains(p.Text, words) && p.Next != ""
-			})
-		}
+		h := m.c.status(through).Health
 		for _, id := range slices.Sorted(maps.Keys(m.lasting.problems)) {
-			if !says(m.lasting.problems[id], fmt.Sprint("node", id)) {
+			if !healthSays(h, m.lasting.problems[id], fmt.Sprint("node", id)) {
 				return fmt.Sprintf("node %d omits node %d: %+v", through, id, h)
-			}
-		}
-		for place := range m.lasting.failed {
-			if !listsBadBlock(st.Volumes[0], place) || !says("bad-blocks", place.path) {
-				return fmt.Sprintf("node %d omits the bad block %+v: %+v", through, place, h)
 			}
 		}
 		untrue := []string{"no-primary", "no-majority", "guests-wait", "resync-stuck", "replica-failed"}
@@ -135,12 +125,37 @@ func (m *mixed) healthMismatch() string {
 			untrue = append(untrue, "bad-blocks")
 		}
 		for _, check := range untrue {
-			if says(check, "") {
+			if healthSays(h, check, "") {
 				return fmt.Sprintf("node %d reports %s: %+v", through, check, h)
 			}
 		}
 	}
 	return ""
+}
+
+func healthSays(h replica.ClusterHealth, check, words string) bool {
+	return slices.ContainsFunc(h.Problems, func(p replica.Problem) bool {
+		return strings.HasPrefix(p.Check, check) && strings.Contains(p.Text, words) && p.Next != ""
+	})
+}
+
+// awaitBadBlocks waits until each working node lists the blocks whose reads have failed. One that stays
+// unlisted must have been repaired, as from a stalling node that has answered after all.
+func (w *workload) awaitBadBlocks() {
+	end := time.Now().Add(progressLimit)
+	for place := range w.lasting.failed {
+		omits := func(through uint64) bool {
+			st := w.c.status(through)
+			return !listsBadBlock(st.Volumes[0], place) || !healthSays(st.Health, "bad-blocks", place.path)
+		}
+		for slices.ContainsFunc(w.serving(), omits) && time.Now().Before(end) {
+			time.Sleep(250 * time.Millisecond)
+		}
+		read := w.on(place.path, volume.Op{Kind: volume.Read, Offset: place.offset, Count: blockBytes})
+		if slices.ContainsFunc(w.serving(), omits) && w.do(read).Err != volume.OK {
+			w.t.Fatalf("health omits the bad block %+v after %s", place, progressLimit)
+		}
+	}
 }
 
 func listsBadBlock(v replica.VolumeStatus, place filePlace) bool {
@@ -170,7 +185,7 @@ func (w *workload) endLastingFaults() {
 	w.overwriteLosses()
 	w.awaitMerges()
 	w.repairDamage()
-	w.lasting.spoilt, w.lasting.failed = nil, nil
+	w.lasting.spoilt = nil
 	w.awaitProgress("health still names what has ended", w.healthMismatch)
 }
 

@@ -21,6 +21,14 @@ mark() {
 }
 # numbers FIELD FILE...: of all agents, what they hold (1) or held at most (2), in MiB, one a line.
 numbers() { awk -v f=$1 '{ for (i = f; i <= NF; i += 2) print $i }' "${@:2}" | sort -n; }
+# bounded: no agent has held more than memory.limit (300 MiB), the table (600 bytes per file), and 32 MiB for
+# the program and for what Go does not count.
+bounded() {
+    local most=$((300 + (files * 600 >> 20) + 32)) peak
+    peak=$(numbers 2 /tmp/memory-* | tail -n 1)
+    echo "an agent held $peak MiB, and may hold $most"
+    [ "$peak" -le $most ]
+}
 # given_back: all agents hold at most 128 MiB more than before, within 5 minutes. What stays is the log's
 # cache (32 MiB), remembered replies (8 MiB) and what open objects and connections need: below 64 MiB,
 # and as much again, since Go collects when that much is garbage.
@@ -60,8 +68,7 @@ is "nothing is left" "$(ls -A /mnt/2)" ""
 is "no NFS error in the kernel's log" "$(dmesg | grep -i -E 'nfs|sunrpc|rpc' | grep -v -E 'not responding|OK$|egistered|nstalling')" ""
 umount /mnt/?
 if [ $NODE = n1 ]; then
-    # memory.limit, and 20 MiB of program.
-    ok "memory is bounded" [ "$(numbers 2 /tmp/memory-* | tail -n 1)" -le 320 ]
+    ok "memory is bounded" bounded
     ok "memory is given back" given_back
 fi
 exit $failed

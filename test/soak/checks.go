@@ -47,7 +47,7 @@ func (s *soak) checkEverything(ctx context.Context) error {
 		s.say("%d verifications of %s have repaired %d ranges, and have found no other difference", v.count, v.volume, v.repaired)
 	}
 	s.verifiers = nil
-	if err := s.takeLongestWait(&s.calmWait); err != nil {
+	if err := s.takeCalmWait(); err != nil {
 		return err
 	}
 	for _, g := range s.guests {

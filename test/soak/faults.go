@@ -87,7 +87,7 @@ func (s *soak) beforeFault(ctx context.Context, f fault) error {
 	if err := s.sleep(ctx, f.pause); err != nil {
 		return err
 	}
-	return errors.Join(s.awaitRedundancy(ctx), s.takeLongestWait(&s.calmWait))
+	return errors.Join(s.awaitRedundancy(ctx), s.takeCalmWait())
 }
 
 // destination is where the fault migrateGuest takes its guest.

@@ -123,7 +123,7 @@ func (s *soak) setUp(ctx context.Context) error {
 		s.verifiers = append(s.verifiers, &verifier{volume: v.name})
 	}
 	s.say("the guests are working, and the far site has its first copies")
-	return s.takeLongestWait(&s.calmWait)
+	return s.takeCalmWait()
 }
 
 // formSites forms the office with a volume in each pool, and the far site.

@@ -83,3 +83,14 @@ func (s *soak) takeLongestWait(into *time.Duration) (err error) {
 	*into, s.longestWait = max(*into, s.longestWait), 0
 	return err
 }
+
+// takeCalmWait counts the waits since the previous reading as outside of faults. It prints a new maximum, so
+// that the agents' logs can be searched at that time.
+func (s *soak) takeCalmWait() error {
+	before := s.calmWait
+	err := s.takeLongestWait(&s.calmWait)
+	if s.calmWait > before {
+		s.say("    the longest I/O wait outside of faults is now %.1f s", s.calmWait.Seconds())
+	}
+	return err
+}

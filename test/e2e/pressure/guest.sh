@@ -71,6 +71,7 @@ press() {
     tar=$!
     while [ -e /proc/$dd ] || [ -e /proc/$tar ]; do
         read -r -t 5 <>$D/never # as sleep, but no program has to be read for it
+        [ -e /proc/$pid/exe ] || { echo "not ok the agent has exited, $name: $(log 3 | tr '\n' ' ')"; exit 1; } # nothing restarts it here
         sample
     done
     wait $dd

@@ -14,7 +14,8 @@ import (
 // (queue.go).
 
 // aloneAfter is how long reads wait for another replica to confirm such blocks. That covers an election.
-// Later reads do not wait again.
+// Later reads do not wait again until a comparison has succeeded, or a minute has passed without such a read.
+// A flapping link would otherwise delay the reads of intact blocks again and again.
 const aloneAfter = 2 * time.Second
 
 // confirmBlock makes one attempt to compare an extent with the other replicas, because it has blocks

@@ -27,7 +27,7 @@ import (
 const readRepairTimeout = 3 * time.Second
 
 // spinUpWait is how much longer it waits while a replica's disk is slow to answer. That disk may have been asleep.
-// All reads share one such wait, because a disk that has just woken up does not fall asleep again within a minute.
+// All reads share one such wait, because a disk that has just woken up seldom falls asleep again within a minute.
 const spinUpWait = 20 * time.Second
 
 // RepairBlock returns once the block may be read again. It returns bad if no replica has provided

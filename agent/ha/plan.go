@@ -64,21 +64,50 @@ func (c *Cluster) planRules(st replica.Status) *rulePlan {
 			}
 		}
 	}
-	breaksRules := func() bool {
-		return len(compile(append(p.foreign(), p.target...), c.Together, c.Apart, len(c.members())).ignored) > len(rules.ignored)
-	}
-	if p.assign(); breaksRules() {
+	if p.assign(); p.breaksRules(rules) {
 		p.block(slices.Concat(c.Apart...))
 		p.assign()
 	}
 	// HA still counts the nodes of a removed resource when it judges a rule that keeps it apart from others.
-	if breaksRules() {
+	if p.breaksRules(rules) {
 		p.target = nil
 		for _, u := range p.units {
 			p.blocked[u] = "take the guests that have left HA out of your resource affinity rules first"
 		}
 	}
 	return p
+}
+
+// breaksRules reports whether HA would refuse one of the commands, or ignore more rules afterwards than before.
+func (p *rulePlan) breaksRules(before ruleSet) bool {
+	written := make([]pve.Affinity, len(p.target)) // trinas's rules in the order of target, then the admin's
+	for i, a := range p.target {
+		if now := p.current(a.Name); now != nil {
+			written[i] = *now
+		}
+	}
+	written = append(written, p.foreign()...)
+	inForce := func() ruleSet { return compile(written, p.Together, p.Apart, len(p.members())) }
+	// HA refuses to store a rule that it would ignore, and does not mind what becomes of the others. If it
+	// ignores rules already, the commands only drop guests that have left HA. That may help, so they are tried.
+	isRefused := func(a *pve.Affinity) bool {
+		return len(before.ignored) == 0 && len(a.Resources) > 0 && inForce().affinity[a.Resources[0]] != a
+	}
+	for _, i := range p.removalOrder() {
+		if staying := p.staying(&p.target[i]); len(staying) < len(written[i].Resources) {
+			if written[i].Resources = staying; isRefused(&written[i]) {
+				return true
+			}
+		}
+	}
+	for i := range p.target {
+		if len(p.additions(&p.target[i])) > 0 {
+			if written[i] = p.target[i]; isRefused(&written[i]) {
+				return true
+			}
+		}
+	}
+	return len(inForce().ignored) > len(before.ignored)
 }
 
 // block leaves the rules of resources as they are, because those must stay apart from others.
@@ -177,9 +206,23 @@ func (p *rulePlan) staying(a *pve.Affinity) []string {
 	return staying
 }
 
+// removalOrder returns the indexes of target. The rules that keep a resource which must stay apart from
+// others come first, because HA may accept them only while it still counts the nodes of the other rules.
+func (p *rulePlan) removalOrder() []int {
+	var first, last []int
+	for i := range p.target {
+		if len(common(p.staying(&p.target[i]), slices.Concat(p.Apart...))) > 0 {
+			first = append(first, i)
+		} else {
+			last = append(last, i)
+		}
+	}
+	return append(first, last...)
+}
+
 // removals takes resources out of their rules. That comes first, because HA refuses a resource in two.
 func (p *rulePlan) removals() (commands [][]string) {
-	for i := range p.target {
+	for _, i := range p.removalOrder() {
 		a := &p.target[i]
 		now, staying := p.current(a.Name), p.staying(a)
 		switch {

@@ -104,7 +104,9 @@ func runRules(c *Cluster, args []string) error {
 // In random clusters, HA accepts the commands, they leave the admin's rules alone, and a second run has
 // nothing to do. A guest that can still stray has advice that is not a command.
 func TestRepairs_Random(t *testing.T) {
-	for _, seed := range seeds.List(t, 2000, 20000) {
+	// These are rare: HA accepts the removals in only one order, or the additions in none that trinas tries.
+	rare := []uint64{1799093324, 1799428867, 129873}
+	for _, seed := range append(rare, seeds.List(t, 2000, 20000)...) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		some := func(all ...string) []string {
 			return slices.DeleteFunc(slices.Clone(all), func(string) bool { return rng.IntN(2) == 0 })

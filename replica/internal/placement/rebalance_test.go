@@ -64,6 +64,7 @@ func TestPlanRebalance(t *testing.T) {
 		"the only good copy":      {func(st *status.Status) { stopNode(st, 2); st.Volumes[0].Replicas[0].Damaged = 1 }, "n3", "on n1 is damaged"},
 		"a move's target is down": {func(st *status.Status) { stopNode(st, 2); st.Volumes[0].Leaving = []string{"n1"} }, "n3", "a n3>n4"},
 		"nowhere to go":           {func(st *status.Status) { n4(st).FreeBytes = 300 * gib }, "n3", "no node without a replica of volume a"},
+		"an empty volume":         {func(st *status.Status) { n4(st).FreeBytes, st.Volumes[0].UsedBytes = gib, 0 }, "n3", "a n3>n4"},
 		"an unknown node":         {func(*status.Status) {}, "n9", "no node is named"},
 	} {
 		st := clusterOf(400, 300, 400, 1000)
@@ -121,7 +122,7 @@ func makeMove(t *testing.T, st *status.Status, m Move, evacuates bool) {
 	}
 	from, to, health := pool(m.From), pool(m.To), nodeNamed(st, m.To).Health
 	keep := to.TotalBytes / 7
-	if !nodeNamed(st, m.From).Connected { // the move restores the redundancy
+	if !nodeNamed(st, m.From).Connected || v.UsedBytes == 0 { // the move restores the redundancy, or takes no space
 		keep = 0
 	}
 	if holds(v, m.To) || to.FreeBytes < v.UsedBytes+keep || to.Name == "" || health == status.Unfit {

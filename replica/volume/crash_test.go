@@ -322,7 +322,7 @@ func snapshots(p *player, r *rig) (op Op, ok bool) {
 func TestCrash_Layers(t *testing.T) {
 	need.LongRun(t)
 	done := map[Kind]int{}
-	for _, seed := range seeds.List(t, 1, 24) {
+	for _, seed := range seeds.List(t, 1, 40) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { crashRun(t, 100+seed, done) }) {
 			return
 		}

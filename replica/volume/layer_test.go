@@ -294,7 +294,7 @@ func (m *model) checkTable(what string) {
 func TestLayers(t *testing.T) {
 	need.LongRun(t)
 	again, moved, holes := 0, 0, 0
-	for _, seed := range seeds.List(t, 1, 10) {
+	for _, seed := range seeds.List(t, 1, 30) {
 		fsys := disk.NewMem(seed).FS()
 		m := &model{
 			rig: newRig(t, fsys), rng: rand.New(rand.NewPCG(seed, 3)),

@@ -19,7 +19,7 @@ import (
 func TestRestore_Layers(t *testing.T) {
 	need.LongRun(t)
 	restored, crashes, fetched, used := 0, 0, uint64(0), uint64(0)
-	for _, seed := range seeds.List(t, 1, 10) {
+	for _, seed := range seeds.List(t, 1, 15) {
 		good, play := newRig(t, disk.NewMem(seed).FS()), newPlayer(seed)
 		good.v.MarkConsistent(0)
 		play.more = func() (Op, bool) { return snapshots(play, good) }

@@ -150,7 +150,7 @@ func (r *resyncRig) resync(newTable bool) bool {
 func TestResync_FollowsWithCrashes(t *testing.T) {
 	need.LongRun(t)
 	resumed, finished := 0, 0
-	for _, seed := range seeds.List(t, 1, 12) {
+	for _, seed := range seeds.List(t, 1, 24) {
 		r := newResyncRig(t, seed)
 		for range 5 {
 			r.guestsWork(40 + r.rng.IntN(80))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"trinas/test/internal/wait"
+	"trinas/test/lab"
 )
 
 // On a disk with a slow flush, the scattered writes of a batch share one sync (replica/group/internal/staging).
@@ -19,8 +20,8 @@ const (
 	stripePairs, pairBytes = 6, blockBytes + mib/2
 	stripeBytes            = mib + stripePairs*pairBytes
 	stripes                = 6
-	// The first stripe is written at depth 1. The agents measure the flush meanwhile.
-	shallowStripes = 1
+	// An agent takes the quickest of its last eight small writes to the log for the time of a flush.
+	flushSamples = 12
 	// retryPause lets a checkpoint write a stripe that went through the log, and a secondary that was left out return.
 	retryPause = 3 * time.Second
 )
@@ -33,11 +34,11 @@ func (g *guest) writeStripe(ctx context.Context, off int, data []byte) error {
 	for at := mib; at < stripeBytes; at += pairBytes {
 		bounds = append(bounds, at+blockBytes, at+pairBytes)
 	}
-	return g.writeParts(ctx, off, data, bounds, off >= shallowStripes*stripeBytes)
+	return g.writeParts(ctx, off, data, bounds)
 }
 
-// writeParts writes data in parts between the bounds, at once or one after the other.
-func (g *guest) writeParts(ctx context.Context, off int, data []byte, bounds []int, atOnce bool) error {
+// writeParts writes data in parts between the bounds, all at once.
+func (g *guest) writeParts(ctx context.Context, off int, data []byte, bounds []int) error {
 	var writes sync.WaitGroup
 	errs := make([]error, len(bounds)-1)
 	for i := range errs {
@@ -46,9 +47,6 @@ func (g *guest) writeParts(ctx context.Context, off int, data []byte, bounds []i
 			defer file.Close()
 			errs[i] = file.Write(ctx, data[bounds[i]:bounds[i+1]], int64(off+bounds[i]))
 		})
-		if !atOnce {
-			writes.Wait()
-		}
 	}
 	writes.Wait()
 	return errors.Join(errs...)
@@ -59,8 +57,10 @@ func (g *guest) writeParts(ctx context.Context, off int, data []byte, bounds []i
 func (w *workload) startBatchedCopy(ctx context.Context) (err error) {
 	w.turn.Lock() // until the cut
 	w.awaitNoMerges(ctx)
-	fmt.Println(SlowFlushLine)
 	g := w.guests[batchGuest]
+	if err := w.slowDownFlushes(ctx, g.node); err != nil {
+		return err
+	}
 	for range stripes - 1 {
 		if err := w.awaitReplicas(ctx); err != nil { // one that lags gets the stripe through its log
 			return err
@@ -75,6 +75,23 @@ func (w *workload) startBatchedCopy(ctx context.Context) (err error) {
 		}
 	}
 	return err
+}
+
+// slowDownFlushes returns when each agent has measured the slow flush. It waits for all replicas after each write,
+// because one that lags would log several together, and get too few samples.
+func (w *workload) slowDownFlushes(ctx context.Context, through *lab.Node) error {
+	fmt.Println(SlowFlushLine)
+	file := through.File(volumeName, "flush-samples", true)
+	defer file.Close()
+	for i := range flushSamples {
+		if err := file.Write(ctx, []byte{byte(i + 1)}, 0); err != nil {
+			return err
+		}
+		if err := w.awaitReplicas(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (w *workload) expectSharedSyncs() error {

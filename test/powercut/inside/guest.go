@@ -82,7 +82,7 @@ func (g *guest) write(ctx context.Context, s step) (err error) {
 		return g.writeStripe(ctx, s.off, data)
 	}
 	if g.model.kind == copyGuest && len(data) == burstBytes {
-		return g.writeParts(ctx, s.off, data, []int{0, mib, 2 * mib, 3 * mib, burstBytes}, true)
+		return g.writeParts(ctx, s.off, data, []int{0, mib, 2 * mib, 3 * mib, burstBytes})
 	}
 	if g.model.kind != nbdGuest {
 		return g.file.Write(ctx, data, int64(s.off))

@@ -33,6 +33,9 @@ func (r *round) audit(ctx context.Context) error {
 	if err == nil {
 		err = r.awaitReplicas(ctx)
 	}
+	if err == nil {
+		err = r.awaitResyncs(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -93,6 +96,9 @@ func auditReplica(ctx context.Context, n *lab.Node, files []expectation) error {
 	v, err := store.Volume(volumeName)
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.Name, err)
+	}
+	if v.Unfinished || v.Incomplete() {
+		return fmt.Errorf("%s: its replica counts as incomplete, or its resync as unfinished", n.Name)
 	}
 	for _, e := range files {
 		if wrong := e.check(ctx, v); wrong != nil {

@@ -3,6 +3,7 @@ package inside
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
@@ -68,6 +69,18 @@ func (r *round) awaitReplicas(ctx context.Context) error {
 			return fmt.Errorf("they are %+v", v.Replicas)
 		}
 		return nil
+	})
+}
+
+// awaitResyncs waits until no replica is marked as resyncing. One that has caught up keeps the mark until its
+// next checkpoint, and a rescue trusts none of its bytes meanwhile.
+func (r *round) awaitResyncs(ctx context.Context) error {
+	return await(ctx, r.lab.Nodes[0], "the end of all resyncs", func() error {
+		marks, err := filepath.Glob(filepath.Join(r.lab.Dir, "*/data/volumes/*/resyncing"))
+		if len(marks) > 0 {
+			return fmt.Errorf("%v remain", marks)
+		}
+		return err
 	})
 }
 

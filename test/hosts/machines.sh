@@ -13,7 +13,7 @@ boot() {
         disks+=(-drive "id=d$((++i)),file=$file,format=raw,if=none,cache=unsafe,discard=unmap" -device "nvme-ns,drive=d$i")
     done
     [ ! -e "$work/$1.virtio" ] || disks+=(-drive "file=$work/$1.virtio,format=raw,if=virtio,cache=unsafe")
-    build/emulate -kernel "$kernel" -slowdown "$slowdown" -append "root=/dev/nvme0n1 rootwait rw quiet norandmaps net.ifnames=0 \
+    build/emulate -kernel "$kernel" -slowdown "$slowdown" -append "root=/dev/nvme0n1 rootwait rw quiet loglevel=5 norandmaps net.ifnames=0 \
             systemd.hostname=n$1 systemd.firstboot=no systemd.setenv=ADDRESS=192.0.2.$1/24" -- \
         -cpu qemu64,+rdrand -m 1536 -serial "file:$work/$1.console" -device "nvme,serial=n$1" "${disks[@]}" \
         -nic "tap,ifname=tap$1,script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0$1" \

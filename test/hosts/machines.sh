@@ -6,6 +6,8 @@
 slowdown=${SLOWDOWN:-4}
 
 # boot N: starts host N, with the files $work/N-*.raw as its NVMe disks after the system disk, and $work/N.virtio.
+# Without room for a second CPU, QEMU 7.2 omits the guest's memory barriers. Its NVMe controller then misses a new
+# request now and then, and all I/O stops.
 boot() {
     local file i=0 disks=()
     for file in "$work/$1.raw" "$work/$1"-*.raw; do
@@ -15,7 +17,8 @@ boot() {
     [ ! -e "$work/$1.virtio" ] || disks+=(-drive "file=$work/$1.virtio,format=raw,if=virtio,cache=unsafe")
     build/emulate -kernel "$kernel" -slowdown "$slowdown" -append "root=/dev/nvme0n1 rootwait rw quiet loglevel=5 norandmaps net.ifnames=0 \
             systemd.hostname=n$1 systemd.firstboot=no systemd.setenv=ADDRESS=192.0.2.$1/24" -- \
-        -cpu qemu64,+rdrand -m 1536 -serial "file:$work/$1.console" -device "nvme,serial=n$1" "${disks[@]}" \
+        -cpu qemu64,+rdrand -smp 1,maxcpus=2 -m 1536 -serial "file:$work/$1.console" \
+        -device "nvme,serial=n$1" "${disks[@]}" \
         -nic "tap,ifname=tap$1,script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0$1" \
         -pidfile "$work/$1.pid" -daemonize
 }

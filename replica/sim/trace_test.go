@@ -38,6 +38,10 @@ func TestMain(m *testing.M) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
 	}
+	// Two runs of TestMixed hold up to 4 GiB, and five times that would exhaust the machine's memory.
+	if os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(8 << 30)
+	}
 	os.Exit(m.Run())
 }
 

@@ -225,6 +225,23 @@ func TestSpread_VolumeDown(t *testing.T) {
 	})
 }
 
+// Goal: a volume that is deleted while a point is taken fails that point, and does not crash the agent.
+func TestSpread_VolumeDeleted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, bulk := newSpreadSite(t, 7516)
+		service := s.service(1)
+		g := must(presentGuest(t.Context(), must(service.readInventory("100")), nil))
+		s.must(s.Node(1).DeleteVolume(t.Context(), bulk.name))
+		if err := service.checkCapacity(t.Context(), g); err == nil {
+			t.Error("the deleted volume has room for a point")
+		}
+		if _, err := service.volumeOf(Disk{Volume: bulk.vol}).Find(t.Context(), diskPath(100, 0)); err == nil {
+			t.Error("the deleted volume answers")
+		}
+	})
+}
+
 // Goal: volumes on a frozen node delay the scheduler's check by one wait, however many they are.
 func TestSpread_FrozenVolumesShareOneWait(t *testing.T) {
 	t.Parallel()

@@ -37,13 +37,13 @@ func (v Volume) Others() []Volume {
 	return slices.DeleteFunc(v.Volumes(), func(other Volume) bool { return other.ID == v.ID })
 }
 
-// ByID returns a volume that the node knows. It never waits.
+// ByID returns a volume that the node knows, or else one that fails each operation. It never waits.
 func (c *Client) ByID(id volume.ID) (v Volume, exists bool) {
 	all := c.Volumes()
 	if at := slices.IndexFunc(all, func(v Volume) bool { return v.ID == id }); at >= 0 {
 		return all[at], true
 	}
-	return v, false
+	return Volume{c, id, fmt.Sprintf("#%d", id)}, false
 }
 
 // Briefly calls do for a volume that may be out of service, and gives up after OtherWait. The error names

@@ -96,6 +96,28 @@ func TestRestore_SnapshotOfReplacedClone(t *testing.T) {
 	}
 }
 
+// Goal: an undo point can have disks that its configuration does not name, as after a failed qmrestore --force. A later
+// snapshot of such a disk goes when the disk is restored, and a linked clone keeps the template in its ID.
+func TestRestore_DiskOutsideTheConfiguration(t *testing.T) {
+	t.Parallel()
+	const file, source = "images/100/vm-100-disk-0.qcow2", "fast:900/base-900-disk-0.qcow2/100/vm-100-disk-0.qcow2"
+	const config = "scsi0: " + source + "\n"
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 7533, true)
+		s.write("images/900/base-900-disk-0.qcow2", "template")
+		s.write(file, "point")
+		s.writeProxmox(confFile, config)
+		point := must(s.service(1).CreatePoint(t.Context(), control.CreatePointRequest{Guest: "100"}))
+		s.write(file, "left over")
+		s.writeProxmox(confFile, "memory: 128\n")
+		undo := s.restoreAndWrite(control.RestoreRequest{Guest: "100", From: point.ID}).Undo
+		s.writeProxmox(confFile, withSections(config, "new"))
+
+		s.expectConfig(s.restore(control.RestoreRequest{Guest: "100", From: undo}), "memory: 128\nunused0: "+source+"\n")
+		s.expect(file, "left over")
+	})
+}
+
 // Goal: an activation that Proxmox has left does not block the restore of a stopped guest. An open disk does.
 func TestRestore_StoppedGuest(t *testing.T) {
 	t.Parallel()

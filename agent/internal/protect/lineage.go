@@ -25,8 +25,11 @@ const (
 	// copiesBase: the file has the content of ORIGIN, a template's disk, which never changes.
 	copiesBase markKind = "base"
 	// removedAttached: Proxmox removed the file while the guest had it, as qmrestore --force does. Its successor
-	// with the same key and path is the same disk. That ends when the guest loses a disk, or is restored.
+	// with the same key and path is the same disk. That ends when the guest loses a disk in that volume, or is restored.
 	removedAttached markKind = "attached"
+	// missedVolume: a restore could not remove the guest's removedAttached marks from the volume ORIGIN, so they do not
+	// count until a later one has. FILE is the root directory.
+	missedVolume markKind = "missed"
 	// overwritten: Proxmox removed the file to restore a backup over the guest. Unlike removedAttached, this mark lasts.
 	overwritten markKind = "overwritten"
 	// removedDetached: the guest had given the file up, as after a move.
@@ -63,6 +66,25 @@ func (l lineage) has(kind markKind, file fileKey) bool {
 	return slices.ContainsFunc(l, func(m mark) bool { return m.kind == kind && m.fileKey == file })
 }
 
+// missed returns the volume that a mark of the kind missedVolume is about.
+func (m mark) missed() volume.ID { return volume.ID(m.origin) }
+
+// expectingSuccessor returns the files whose successor in a guest is the same disk: see removedAttached.
+func (l lineage) expectingSuccessor(guest string) (files []fileKey) {
+	isMissed := map[volume.ID]bool{}
+	for _, m := range l {
+		if m.kind == missedVolume && m.guest == guest {
+			isMissed[m.missed()] = true
+		}
+	}
+	for _, m := range l {
+		if m.kind == removedAttached && m.guest == guest && !isMissed[m.volume] {
+			files = append(files, m.fileKey)
+		}
+	}
+	return files
+}
+
 func readMarks(ctx context.Context, v store.Volume) (all lineage, err error) {
 	files, err := v.List(ctx, marksDir)
 	for _, f := range files {
@@ -95,6 +117,36 @@ func removeMarks(ctx context.Context, v store.Volume, isStale func(mark) bool) e
 // endSuccession removes a guest's marks of the kind removedAttached.
 func endSuccession(ctx context.Context, v store.Volume, guest string) error {
 	return removeMarks(ctx, v, func(m mark) bool { return m.kind == removedAttached && m.guest == guest })
+}
+
+// endSuccessions calls endSuccession in each volume that a restore has searched, and records those that it misses.
+// It ignores errors, because the restore is complete.
+func (r *restoration) endSuccessions(ctx context.Context) {
+	hasEnded := map[volume.ID]bool{}
+	for _, v := range r.client.Volumes() {
+		err := r.history.unknown[v.ID]
+		if r.history.order[v.ID] != nil || v.ID == r.ID {
+			err = v.Briefly(ctx, func(ctx context.Context) error { return endSuccession(ctx, v, r.target) })
+			hasEnded[v.ID] = err == nil
+		}
+		if err != nil {
+			_ = r.Briefly(ctx, func(ctx context.Context) error { return r.markMissed(ctx, v.ID) })
+		}
+	}
+	for _, m := range r.marks {
+		if m.kind == missedVolume && m.guest == r.target && hasEnded[m.missed()] {
+			v, _ := r.client.ByID(m.volume)
+			_ = v.Briefly(ctx, func(ctx context.Context) error { return v.Remove(ctx, marksDir+"/"+m.name()) })
+		}
+	}
+}
+
+func (r *restoration) markMissed(ctx context.Context, missed volume.ID) error {
+	root, err := r.Find(ctx, "")
+	if err != nil {
+		return err
+	}
+	return writeMark(ctx, r.Volume, mark{missedVolume, r.target, fileKey{r.ID, root.File}, root.Gen, volume.FileID(missed)})
 }
 
 // markRemoval records how a guest is about to lose a file.

@@ -262,8 +262,8 @@ func (r *plan) supersedes(p piece) bool {
 	if slices.ContainsFunc(today, isAmong(r.saved.Disks)) {
 		return len(then)+len(today) > 2 && slices.ContainsFunc(today, isAmong(then))
 	}
-	wasOverwritten := slices.ContainsFunc(r.marks, func(m mark) bool {
-		return m.kind == removedAttached && m.guest == r.target && isAmong(then)(Disk{Volume: m.volume, File: m.file, Path: p.Path})
+	wasOverwritten := slices.ContainsFunc(r.marks.expectingSuccessor(r.target), func(f fileKey) bool {
+		return isAmong(then)(Disk{Volume: f.volume, File: f.file, Path: p.Path})
 	})
 	key := KeyOf(r.saved.Config, then[0].Source)
 	return r.out.ReplacesOther || (wasOverwritten || r.saved.returns) && !today[0].Unused && key == KeyOf(r.config, today[0].Source)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"trinas/agent/internal/store"
 	"trinas/agent/pve"
 	"trinas/replica/volume"
 )
@@ -41,6 +42,8 @@ func (r *restoration) findPresent(ctx context.Context) (err error) {
 		isSaved := slices.ContainsFunc(r.saved.Disks, func(d Disk) bool { return d.Volume == v.ID })
 		if isSaved && r.history.unknown[v.ID] == nil {
 			volumes = append(volumes, guestVolume{r.Service, v})
+		} else if r.history.order[v.ID] != nil { // it may have marks of the kind missedVolume
+			_ = v.Briefly(ctx, func(ctx context.Context) error { return r.findMarks(ctx, v) })
 		}
 	}
 	inv, err := r.readInventory(r.target)
@@ -114,7 +117,11 @@ func (r *restoration) findFiles(ctx context.Context, v guestVolume) error {
 			r.files[place{v.ID, dir + "/" + f.Name}] = f.Attr
 		}
 	}
-	marks, err := readMarks(ctx, v.Volume)
+	return r.findMarks(ctx, v.Volume)
+}
+
+func (r *restoration) findMarks(ctx context.Context, v store.Volume) error {
+	marks, err := readMarks(ctx, v)
 	r.marks = append(r.marks, marks...)
 	return err
 }

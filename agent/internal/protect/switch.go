@@ -54,11 +54,7 @@ func (r *restoration) run(ctx context.Context) (undo string, err error) {
 	if err := r.switchDisks(ctx, undo); err != nil {
 		return undo, fmt.Errorf("%w: %w", control.ErrPartlyRestored, err)
 	}
-	for _, v := range r.client.Volumes() {
-		if r.history.order[v.ID] != nil || v.ID == r.ID {
-			_ = v.Briefly(ctx, func(ctx context.Context) error { return endSuccession(ctx, v, r.target) }) // the restore is complete
-		}
-	}
+	r.endSuccessions(ctx)
 	return undo, nil
 }
 

@@ -185,6 +185,16 @@ func (s *lifeSite) content(v store.Volume, file string) string {
 	return text
 }
 
+// withBase returns the volume ID that the storage lists for a disk. That of a linked clone names its base.
+func (s *lifeSite) withBase(source string) string {
+	v, file := s.locate(source)
+	head := s.run(v, s.attr(v, file), volume.Op{Kind: volume.Read, Count: 1024}).Data
+	if b, _ := parseQcow2(head); strings.HasPrefix(b.name, "../") {
+		return strings.Replace(source, ":", ":"+strings.TrimPrefix(b.name, "../")+"/", 1)
+	}
+	return source
+}
+
 func diskOf(content string) string { return content[:strings.IndexByte(content+".", '.')] }
 
 // free removes a disk as the plugin does.

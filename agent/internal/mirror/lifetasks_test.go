@@ -140,7 +140,7 @@ func (l *life) rollBack() bool {
 func (l *life) rescan() {
 	for _, source := range slices.Sorted(maps.Keys(l.now().disks)) {
 		if ownerOf(source) == l.guest.VMID && !slices.ContainsFunc(l.guest.Disks(), func(d pve.ConfigDisk) bool { return plainSource(d.Source) == source }) {
-			l.guest = l.guest.With(freeKey(l.guest, "unused"), source)
+			l.guest = l.guest.With(freeKey(l.guest, "unused"), l.withBase(source))
 		}
 	}
 	l.writeGuest(l.guest)

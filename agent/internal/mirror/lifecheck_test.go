@@ -178,9 +178,8 @@ func (s *lifeSite) unknownSnapshots(m moment) map[leftSnapshot]string {
 		all, err := v.Snapshots(s.t.Context(), "snap")
 		s.must(err)
 		for _, each := range all {
-			source := v.Name + ":" + strings.TrimPrefix(string(each.Path), "images/")
-			if s.attr(v, string(each.Path)).File == each.File && m.disks[source] != "" &&
-				!strings.Contains(string(snapshotsIn(m.configs[ownerOf(source)])[each.Name].Text), source) {
+			source := m.sources[volumeFile{v.Name, each.File}] // each.Path is outdated if the disk was reassigned
+			if source != "" && !strings.Contains(string(snapshotsIn(m.configs[ownerOf(source)])[each.Name].Text), source) {
 				unknown[leftSnapshot{v.Name, each.Name, each.File}] = source
 			}
 		}

@@ -215,6 +215,12 @@ func (s *lifeSite) rename(from, to string) {
 type moment struct {
 	configs map[int]pve.GuestConfig
 	disks   map[string]string // the content, by plainSource
+	sources map[volumeFile]string
+}
+
+type volumeFile struct {
+	volume string
+	file   volume.FileID
 }
 
 func (s *lifeSite) now() (m moment) {
@@ -225,7 +231,7 @@ func (s *lifeSite) now() (m moment) {
 		c.Text = []byte(withDirectories(string(c.Text)))
 		m.configs[vmid] = c
 	}
-	m.disks = map[string]string{}
+	m.disks, m.sources = map[string]string{}, map[volumeFile]string{}
 	for _, v := range s.volumes {
 		dirs, err := v.List(s.t.Context(), "images")
 		s.must(err)
@@ -233,7 +239,8 @@ func (s *lifeSite) now() (m moment) {
 			files, err := v.List(s.t.Context(), "images/"+dir.Name)
 			s.must(err)
 			for _, f := range files {
-				m.disks[v.Name+":"+dir.Name+"/"+f.Name] = s.content(v, "images/"+dir.Name+"/"+f.Name)
+				source := v.Name + ":" + dir.Name + "/" + f.Name
+				m.disks[source], m.sources[volumeFile{v.Name, f.File}] = s.content(v, "images/"+dir.Name+"/"+f.Name), source
 			}
 		}
 	}

@@ -48,6 +48,7 @@ func TestRestore_KeepsDiskAddedAfterOutage(t *testing.T) {
 		}
 		s.Net.Rejoin(down)
 		time.Sleep(time.Minute)
+		s.must(must(s.service(1).open(t.Context(), s.name)).pruneMarks(t.Context()))
 
 		bulk.write(disk, "added")
 		s.writeProxmox(confFile, spreadConf)

@@ -204,11 +204,7 @@ func (s *soak) destroyEverything(ctx context.Context) error {
 				return err
 			}
 			left = measureDisks(n)
-			if slices.ContainsFunc(st.Volumes, func(v replica.VolumeStatus) bool { return v.UsedBytes > leftoverBytes }) ||
-				left.unexplainedBytes(0) > float64(len(s.disks[n])*leftoverBytes) {
-				return fmt.Errorf("its disks have %+v, and its volumes are %+v", left, st.Volumes)
-			}
-			return nil
+			return checkEmptied(st.Volumes, st.Log.Bytes, left, len(s.disks[n]))
 		})
 		if err != nil {
 			return err
@@ -217,6 +213,22 @@ func (s *soak) destroyEverything(ctx context.Context) error {
 			n.Name, left.files, text.Bytes(uint64(left.logBytes)), text.Bytes(uint64(left.bytes-left.logBytes)))
 	}
 	return s.awaitHealth(ctx)
+}
+
+// checkEmptied fails if a node without guests still holds data, or has more log in use than its limit.
+func checkEmptied(volumes []replica.VolumeStatus, logInUseBytes int64, left diskUse, disks int) error {
+	for _, v := range volumes {
+		if v.UsedBytes > leftoverBytes {
+			return fmt.Errorf("volume %s still uses %d bytes", v.Name, v.UsedBytes)
+		}
+	}
+	if logInUseBytes > logLimitBytes {
+		return fmt.Errorf("its log has %d bytes in use, and a limit of %d", logInUseBytes, logLimitBytes)
+	}
+	if left.unexplainedBytes(0) > float64(disks*leftoverBytes) {
+		return fmt.Errorf("its disks have %+v, and the log's files may take %d bytes", left, logAllowanceBytes)
+	}
+	return nil
 }
 
 // destroyGuest removes a guest's configuration from all nodes of its site, and then its disks.

@@ -19,8 +19,9 @@ import (
 const (
 	sampleInterval = 5 * time.Second
 	mib            = 1 << 20
-	// logAllowanceBytes adds a ballast and spare segments to the log's limit.
-	logAllowanceBytes = logLimitBytes + 64<<20
+	// logAllowanceBytes is the most that the log's files take while no replica lags (replica/wal/DESIGN.md):
+	// the retained entries, the segment being written, 16 freed segments, a spare, and the ballast.
+	logAllowanceBytes = logLimitBytes/2 + (1+16+1)*segmentBytes + segmentBytes*5/4
 )
 
 // reading is what one agent uses at one moment, and the data that it holds.
@@ -84,7 +85,7 @@ type diskUse struct {
 	bytes, logBytes int64
 }
 
-// unexplainedBytes is what neither the volumes' data nor a log within its limit accounts for.
+// unexplainedBytes is what neither the volumes' data nor the log's allowance accounts for.
 func (u diskUse) unexplainedBytes(usedBytes float64) float64 {
 	return float64(u.bytes-min(u.logBytes, logAllowanceBytes)) - usedBytes
 }

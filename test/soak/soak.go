@@ -28,12 +28,15 @@ const (
 	pollInterval = time.Second
 )
 
-// logLimitBytes is the smallest log that an agent accepts, so that it wraps around many times.
-const logLimitBytes = 256 << 20
+const (
+	// logLimitBytes is the smallest log that an agent accepts, so that it wraps around many times.
+	logLimitBytes = 256 << 20
+	segmentBytes  = 16 << 20
+)
 
 var agentConfig = lab.MetricsConfig + fmt.Sprintf(`[log]
 limit = "%d"
-segment = "16MiB"
+segment = "%d"
 [checkpoint]
 interval = "20s"
 [verify]
@@ -41,7 +44,7 @@ interval = "1h"
 rate = "128MiB"
 [alert]
 mail = ""
-`, logLimitBytes)
+`, logLimitBytes, segmentBytes)
 
 // soak is one run. One goroutine drives it; only the recorder has its own.
 type soak struct {

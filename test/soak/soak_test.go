@@ -122,6 +122,28 @@ func TestDamage(t *testing.T) {
 	}
 }
 
+// Goal: freed segments that wait to be recycled are no leak, but anything else that stays is one.
+func TestCheckEmptied(t *testing.T) {
+	for name, test := range map[string]struct {
+		volumeMiB, logInUseMiB, logFilesMiB, otherMiB int64
+		want                                          string
+	}{
+		"11 freed segments":  {0, 128, 340, 8, ""},
+		"16 freed segments":  {0, 128, 420, 8, ""},
+		"18 freed segments":  {0, 128, 452, 8, "its disks have"},
+		"log over its limit": {0, 272, 308, 8, "its log has"},
+		"files stay":         {0, 128, 164, 17, "its disks have"},
+		"data stays":         {9, 128, 164, 8, "volume vms"},
+	} {
+		volumes := []replica.VolumeStatus{{Name: "vms", UsedBytes: uint64(test.volumeMiB * mib)}}
+		left := diskUse{bytes: (test.logFilesMiB + test.otherMiB) * mib, logBytes: test.logFilesMiB * mib}
+		err := checkEmptied(volumes, test.logInUseMiB*mib, left, 2)
+		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+			t.Errorf("%s: got %v, want %q", name, err, test.want)
+		}
+	}
+}
+
 // Goal: each resource fails the run when it grows, unless the data grows with it. Method: an hour of
 // readings of the spared node.
 func TestJudgeTrends(t *testing.T) {

@@ -118,6 +118,14 @@ func agentEvents() []Event {
 			Next: "Start the agent through its systemd unit, or with CAP_SYS_RESOURCE.",
 		},
 		{
+			Name: "program-not-locked", ID: "63bc7820984a4117a2112f5ee5c5268f", Level: slog.LevelWarn,
+			Text: "The agent cannot lock its program in memory",
+			Meaning: "When memory is short, the kernel may evict the agent's code again and again. This node's " +
+				"guests could then stall for minutes.",
+			Next: "Start the agent through its systemd unit, or after ulimit -l 131072. In a container, the " +
+				"host has to allow that limit.",
+		},
+		{
 			Name: "profiles-ended", ID: "b92616e8a745473da6ee52405d1e24e1", Level: slog.LevelWarn,
 			Text:    "The profiling server has stopped",
 			Meaning: "This affects only the hidden option --pprof.",

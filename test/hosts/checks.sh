@@ -35,6 +35,14 @@ install_host() {
     dpkg -i /trinas.deb >/dev/null 2>&1
     systemctl -q is-active trinas
     kernel_has 1 60
+    program_is_locked
+}
+
+# program_is_locked: the unit's limit and its filter of system calls let the agent lock its program in memory.
+program_is_locked() {
+    says '^VmLck:\s+[1-9]' cat "/proc/$(systemctl show -P MainPID trinas)/status"
+    journalctl --sync
+    test -z "$(journalctl -q TRINAS_EVENT=program-not-locked)"
 }
 
 # interrupted ARGUMENT...: runs trinas prepare, kills it after each program that changes something, and repeats it.

@@ -32,8 +32,8 @@ type Options struct {
 	Log *slog.Logger
 	// Pprof is the loopback address that serves runtime profiles. Empty means none.
 	Pprof string
-	// OwnsProcess lets Run change process-wide settings: the I/O flusher state, the OOM score and
-	// the garbage collector's. The first re-executes the program, so tests leave this false.
+	// OwnsProcess lets Run change process-wide settings: the I/O flusher state, the OOM score, locked
+	// memory and the garbage collector's. The first re-executes the program, so tests leave this false.
 	OwnsProcess bool
 	// DrillLease is how long a drill continues without renewal. Zero means drill.LeaseTime.
 	DrillLease time.Duration
@@ -75,5 +75,9 @@ func prepareProcess(log *slog.Logger) {
 	if err := protectFromOOM(); err != nil {
 		log.Warn("the agent may be killed when this machine runs out of memory, which blocks the guests: "+
 			"run it with CAP_SYS_RESOURCE", "event", "oom-victim", "cause", err)
+	}
+	if err := lockProgram(); err != nil {
+		log.Warn("the agent may stall when this machine is short of memory, which blocks the guests: "+
+			"run it with LimitMEMLOCK=128M", "event", "program-not-locked", "cause", err)
 	}
 }

@@ -42,8 +42,14 @@ sample() {
 # peak: how much memory the agent has held at most since forget_peak, in MiB (proc_pid_status(5)).
 peak() { awk '/^VmHWM:/ { print int($2 / 1024) }' /proc/$pid/status; }
 forget_peak() { echo 5 >/proc/$pid/clear_refs; }
-# most: memory.limit, which is 64 MiB on so small a machine, 16 of program, and 16 that Go does not count.
-most=96
+# most: memory.limit, which is 64 MiB on so small a machine, 16 that Go does not count, and the locked program.
+most=$((64 + 16 + $(awk '/^VmLck:/ { print int($2 / 1024) }' /proc/$pid/status)))
+
+# major_faults: how often the agent has waited for a page from a disk (field 12 of proc_pid_stat(5)).
+major_faults() { awk '{ print $12 }' /proc/$pid/stat; }
+# The program has about 8,000 pages, and the kernel reads many at a time. An agent that loses them again and
+# again has over 20,000 faults within a minute.
+most_faults=1000
 
 # hogs: one after the other, six at most; each ends by the OOM killer (status 137).
 hogs() {
@@ -76,7 +82,7 @@ press() {
     done
     wait $dd
     is "dd, $name" $? 0
-    echo "= $name: $(seconds $begun) s in all; agent at most $(peak) MiB; dd: $(tail -n 1 $D/dd.log)"
+    echo "= $name: $(seconds $begun) s in all; agent at most $(peak) MiB, $(major_faults) major faults; dd: $(tail -n 1 $D/dd.log)"
     wait $tar
     is "tar, $name" $? 0
     touch $D/calm
@@ -84,6 +90,7 @@ press() {
     echo "$(grep -c -x 137 $D/hogs.log) hogs killed"
     ok "memory ran out, $name" grep -q -x 137 $D/hogs.log
     ok "the agent's memory, $name" [ $(peak) -le $most ]
+    ok "the program stayed in memory, $name" [ "$(major_faults)" -le $most_faults ]
     dmesg -c >>$D/dmesg
 }
 press n3

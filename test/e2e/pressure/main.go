@@ -10,8 +10,9 @@
 //
 // A guest of 256 MiB is the third node and mounts 127.0.0.1. dd writes 2 GiB and tar unpacks 3,000 files,
 // while hogs take memory until the kernel kills them; once with the primary here, once elsewhere. Both must
-// end well with all bytes right, the OOM killer must have met hogs only, and the agent holds at most 96 MiB
-// (91 measured). After a hang console.log in the guest's folder says which tasks are blocked.
+// end well with all bytes right, the OOM killer must have met hogs only, and the agent must keep its program
+// in memory. It holds at most 80 MiB beside that program, which has 31 (102 measured in all). After a hang
+// console.log in the guest's folder says which tasks are blocked.
 package main
 
 import (

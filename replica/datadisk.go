@@ -175,8 +175,8 @@ func (w *dataDiskWatch) giveUp(readWaited time.Duration) error {
 
 func (w *dataDiskWatch) hangs(what string, within time.Duration) error {
 	w.log.Error("log hangs", "event", "log-stuck", "path", w.opt.Disk.Path("."))
-	return fmt.Errorf("%s has not ended within %s: the disk under the data directory hangs; "+
-		"look at the kernel's messages, and at what shares the disk", what, within)
+	return fmt.Errorf("%s has not ended within %s: the disk under the data directory hangs, "+
+		"or this node is out of memory; look at the kernel's messages, and at what shares the disk", what, within)
 }
 
 // pinDir returns a directory of the data directory, which fails once its path leads elsewhere.

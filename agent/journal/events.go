@@ -189,7 +189,8 @@ func agentEvents() []Event {
 				"over its primaries, and continues without the disk (node-diskless). An agent without a state_dir " +
 				"exits instead, and the kernel may hold its process until the disk answers.",
 			Next: "Check the kernel log for disk errors. Look for other load on the disk, such as backups, " +
-				"snapshots or a full pool.",
+				"snapshots or a full pool. A node that runs out of memory can also stall for that long, with a " +
+				"healthy disk: trinas load shows its memory.",
 		},
 		{
 			Name: "node-diskless", ID: "ba9384bfc2ea459bb52bbb3be8dc71d9", Level: slog.LevelError,

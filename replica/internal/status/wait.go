@@ -28,7 +28,7 @@ type Wait struct {
 // and the next step for the admin. st is nil if the node could not get its own status in time.
 func ExplainWait(st *Status, id volume.ID, refused bool) (reason, next string) {
 	if st == nil {
-		return "a disk of this node does not answer", "check its disks (trinas load, smartctl), and see the kernel's log"
+		return "a disk of this node does not answer", "check its disks and its free memory (trinas load, smartctl), and see the kernel's log"
 	}
 	v := st.volume(id)
 	t, fullIDs := st.tally(v), st.fullNodes(v)

@@ -40,7 +40,7 @@ mount_volume() {
 }
 
 # become_node FOLDER: makes this guest, which has a disk (scenario.toml), the cluster's third node, and has the volume made.
-# FOLDER gets ext4, the program ($agent) and its data; the agent has its defaults but for places and addresses.
+# FOLDER gets ext4, the program ($agent) and its data; the agent has the package's defaults but for places and addresses.
 become_node() {
     agent=$1/trinas socket=$1/control.sock
     trinas() { "$agent" "$@" --socket "$socket"; } # elsewhere it is the program that is installed
@@ -49,6 +49,7 @@ become_node() {
     address=$(ip -4 -o addr show dev vec0 | sed 's/.*inet \([0-9.]*\).*/\1/')
     cat >"$1/trinas.toml" <<END
 data_dir = "$1/data"
+state_dir = "$1/state"
 [control]
 socket = "$socket"
 [node]

@@ -92,6 +92,9 @@ press() {
     ok "the agent's memory, $name" [ $(peak) -le $most ]
     ok "the program stayed in memory, $name" [ "$(major_faults)" -le $most_faults ]
     dmesg -c >>$D/dmesg
+    # Without memory, the writer of the log can stall for log.stuck_after. The node is then diskless for a while.
+    ok "this node's replica is current, $name" trinas node ok-to-stop n2 --wait
+    echo "= $name: diskless $(grep -c event=node-diskless /guest/agent.log) times so far"
 }
 press n3
 press n1

@@ -26,7 +26,7 @@ func insertAfter(purpose, file, anchor, text string) edit {
 // notATest is the message with which any program other than a test ends under the overlay.
 const notATest = "this program was built with the seeded runtime, whose random numbers are predictable: only tests may use it"
 
-// edits are written for Go 1.26.
+// edits are written for Go 1.27.
 func edits() []edit {
 	return []edit{
 		insertAfter("refuse to run any program that go test has not built", "runtime/proc.go",

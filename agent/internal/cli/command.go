@@ -60,6 +60,7 @@ uses. The JSON then has one result for each volume, as it has for "trinas image 
 	c.addCommands(root)
 	c.applyConventions(root)
 	hideAliases(root)
+	hideBoolValues(root)
 	return root
 }
 

@@ -72,6 +72,16 @@ func hideAliases(root *cobra.Command) {
 	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), "{{if gt (len .Aliases) 0}}", "{{if false}}", 1))
 }
 
+// hideBoolValues keeps the help from showing cobra's own flags as "--help[=true|false]". The flag parser
+// adds that only to its own type of value, which applyConventions has replaced in all other flags.
+func hideBoolValues(root *cobra.Command) {
+	usage := root.UsageFunc()
+	root.SetUsageFunc(func(cmd *cobra.Command) error {
+		cmd.Flags().VisitAll(base.RefuseRepetition)
+		return usage(cmd)
+	})
+}
+
 // selfListing has the groups whose own command prints their list.
 var selfListing = []string{"trinas points", "trinas health"}
 

@@ -131,7 +131,7 @@ func checkFlags(cmd *cobra.Command) error {
 	return fmt.Errorf("missing flag %s", text.List(flags, "and"))
 }
 
-// explainFlag replaces the flag parser's errors, which quote Go functions.
+// explainFlag replaces the flag parser's errors, which give no next step.
 func explainFlag(cmd *cobra.Command, err error) error {
 	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
 		return unknownCommand(cmd, args[0]) // the flag belongs to the command that was meant
@@ -152,22 +152,23 @@ func explainFlag(cmd *cobra.Command, err error) error {
 	return base.UsageError(cmd, err)
 }
 
-// badValue says what is wrong with the value of a flag.
+// badValue says what is wrong with the value of a flag. The parser's error names neither the value nor
+// an overflow, so this parses the value again.
 func badValue(e *pflag.InvalidValueError) error {
-	value, kind := e.GetValue(), e.GetFlag().Value.Type()
-	switch {
-	case kind == "stringSlice":
+	value := e.GetValue()
+	switch e.GetFlag().Value.Type() {
+	case "stringSlice":
 		return fmt.Errorf("%q is not a list: separate the names with commas", value)
-	case errors.Is(e, strconv.ErrRange):
-		return fmt.Errorf("%q is out of range", value)
-	case !errors.Is(e, strconv.ErrSyntax):
-		return e.Unwrap()
-	case kind == "bool":
-		return fmt.Errorf("%q is neither true nor false", value)
-	case strings.HasPrefix(kind, "float"):
-		return fmt.Errorf("%q is not a number", value)
-	case strings.HasPrefix(kind, "uint"):
-		return fmt.Errorf("%q is not a whole number of 0 or more", value)
+	case "bool":
+		if _, err := strconv.ParseBool(value); err != nil {
+			return fmt.Errorf("%q is neither true nor false", value)
+		}
+	case "int":
+		if _, err := strconv.ParseInt(value, 0, 0); errors.Is(err, strconv.ErrRange) {
+			return fmt.Errorf("%q is out of range", value)
+		} else if err != nil {
+			return fmt.Errorf("%q is not a whole number", value)
+		}
 	}
-	return fmt.Errorf("%q is not a whole number", value)
+	return e.Unwrap()
 }

@@ -43,6 +43,7 @@ func printed(err error) string {
 // Goal: a mistake on the command line is named, with a suggestion or the usage line.
 func TestUsage_Mistakes(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "none.sock")
+	const tooLarge = "99999999999999999999"
 	for line, want := range map[string]string{
 		"stauts":                         `unknown command "stauts" for "trinas": did you mean "trinas status"?`,
 		"volme create vms --replicas 3":  `unknown command "volme" for "trinas": did you mean "trinas volume"?`,
@@ -67,6 +68,7 @@ func TestUsage_Mistakes(t *testing.T) {
 		"node survive":                   "missing flag --without\nusage: trinas node survive --without NODE,NODE [VOLUME...] [flags]",
 		"scrub vms --stop --repair":      "--repair and --stop cannot be used together\nusage: trinas verify VOLUME [flags]",
 		"volume create a --replicas=two": `--replicas: "two" is not a whole number`,
+		"drill --rounds=" + tooLarge:     `--rounds: "` + tooLarge + `" is out of range`,
 		"status --watch=maybe":           `--watch: "maybe" is neither true nor false`,
 		"init --name":                    "--name needs a value: name of the cluster\nusage: trinas init [flags]",
 	} {
@@ -155,6 +157,15 @@ func TestGroups(t *testing.T) {
 			t.Errorf("%s takes a guest's number, and has no flag for it", cmd.CommandPath())
 		}
 	})
+}
+
+// Goal: the help shows cobra's own flags like ours, without a value.
+func TestHelp_Switches(t *testing.T) {
+	for _, line := range []string{"--help", "volume create --help", "help status", "completion bash --help"} {
+		if got, err := clitest.Run(t, strings.Fields(line)...); err != nil || !strings.Contains(got, "-h, --help ") || strings.Contains(got, "[=") {
+			t.Errorf("trinas %s: %v:\n%s", line, err, got)
+		}
+	}
 }
 
 func TestVersionFlag(t *testing.T) {

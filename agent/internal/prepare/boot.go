@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"uuid"
 
 	"github.com/coreos/go-systemd/v22/unit"
-	"github.com/google/uuid"
 )
 
 // This file makes sure that a boot finds a disk, and does not wait long for a dead one.

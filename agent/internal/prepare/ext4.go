@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"trinas/replica/text"
 )
@@ -61,7 +60,7 @@ func (p *planner) onDevice(ctx context.Context, d *device, content error) error 
 
 // formatDevice returns the new file system's UUID.
 func (p *planner) formatDevice(d *device) (id string) {
-	id, p.Erases = uuid.NewString(), true
+	id, p.Erases = uuid.NewV4().String(), true
 	step := p.mkfs("-U", id, d.Path)
 	mkfs := step.do
 	step.do = func(ctx context.Context) error {

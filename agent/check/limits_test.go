@@ -71,8 +71,8 @@ func TestLimits_Judge(t *testing.T) {
 // Goal: the running agent's limits and control group count. A remote file system is not touched.
 func TestLimits_Sources(t *testing.T) {
 	h := fakeHost(t, map[string]string{
-		"proc/self/mounts":                        "/dev/sda / ext4 rw 0 0\nnas:/x /nas nfs rw 0 0\n",
-		"proc/7/cgroup":                           "0::/trinas.service\n",
+		"proc/self/mounts": "/dev/sda / ext4 rw 0 0\nnas:/x /nas nfs rw 0 0\n",
+		"proc/7/cgroup":    "0::/trinas.service\n",
 		"sys/fs/cgroup/trinas.service/memory.max": "104857600\n",
 	})
 	s := subject()

@@ -70,11 +70,11 @@ func (m Mount) Own(addresses []string) bool {
 	if m.Type != "nfs" && m.Type != "nfs4" {
 		return false
 	}
-	i := strings.LastIndex(m.Source, ":/")
-	if i < 0 {
+	host, _, ok := strings.CutLast(m.Source, ":/")
+	if !ok {
 		return false
 	}
-	host := strings.Trim(m.Source[:i], "[]")
+	host = strings.Trim(host, "[]")
 	for _, text := range addresses {
 		a, err := netip.ParseAddrPort(text)
 		if err != nil {

@@ -186,8 +186,8 @@ func (r rpcbind) with(ctx context.Context, calls func(context.Context, *Client) 
 // parseUniversal parses a universal address such as "127.0.0.1.8.1" (RFC 5665 §5.2.3.3). The result
 // is invalid if text is not an IP address with a port.
 func parseUniversal(text string) netip.AddrPort {
-	rest, low := cutLast(text)
-	host, high := cutLast(rest)
+	rest, low, _ := strings.CutLast(text, ".")
+	host, high, _ := strings.CutLast(rest, ".")
 	addr, err := netip.ParseAddr(host)
 	h, err1 := strconv.ParseUint(high, 10, 8)
 	l, err2 := strconv.ParseUint(low, 10, 8)
@@ -195,9 +195,4 @@ func parseUniversal(text string) netip.AddrPort {
 		return netip.AddrPort{}
 	}
 	return netip.AddrPortFrom(addr, uint16(h<<8|l))
-}
-
-func cutLast(text string) (before, after string) {
-	i := max(0, strings.LastIndexByte(text, '.'))
-	return text[:i], strings.TrimPrefix(text[i:], ".")
 }

@@ -44,8 +44,8 @@ func AskNode[In, Out any](ctx context.Context, client *control.Client, st contro
 // Warning makes a finding of a message that ends with a semicolon and the next step. do is the next
 // step for any other message.
 func Warning(name, message, do string) check.Finding {
-	if i := strings.LastIndex(message, "; "); i >= 0 {
-		message, do = message[:i], message[i+2:]
+	if cause, next, ok := strings.CutLast(message, "; "); ok {
+		message, do = cause, next
 	}
 	return check.Finding{Check: name, Level: check.Warning, Text: message, Do: do}
 }

@@ -54,9 +54,9 @@ func TestMount(t *testing.T) {
 	g := startGateway(t, Options{})
 	ctx := context.Background()
 	var made nfs3.CreateRes
-	g.call(t, nfs.NFSProcedureMkDir, &nfs3.MkDirArgs{NameArgs: nfs3.NameArgs{FH: g.root, Name: "sub"}}, &made)
+	g.call(t, nfs.NFSProcedureMkDir, &nfs3.MkDirArgs{FH: g.root, Name: "sub"}, &made)
 	sub := made.FH
-	g.call(t, nfs.NFSProcedureMkDir, &nfs3.MkDirArgs{NameArgs: nfs3.NameArgs{FH: sub, Name: "dir"}}, &made)
+	g.call(t, nfs.NFSProcedureMkDir, &nfs3.MkDirArgs{FH: sub, Name: "dir"}, &made)
 	g.create(t, sub, "file")
 	for path, want := range map[string]nfs.MountStatus{
 		"/vol": 0, "/vol/": 0, "//vol//sub": 0, "/vol/sub/dir": 0, "/other": 0,

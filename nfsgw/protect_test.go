@@ -72,7 +72,7 @@ func TestProtectedHardLinks(t *testing.T) {
 			t.Errorf("link to root's file with mode %s: status %d, want %d", name, got, want)
 		}
 	}
-	status(nfs.NFSProcedureCreate, &nfs3.CreateArgs{NameArgs: nfs3.NameArgs{FH: dir, Name: "own"}})
+	status(nfs.NFSProcedureCreate, &nfs3.CreateArgs{FH: dir, Name: "own"})
 	file, _, err := g.Lookup(t.Context(), dir, "own")
 	if got := status(nfs.NFSProcedureLink, &nfs3.LinkArgs{FH: file, To: nfs3.NameArgs{FH: dir, Name: "own again"}}); err != nil || got != nfs.NFSStatusOk {
 		t.Errorf("link to its own file: status %d, %v", got, err)

@@ -98,14 +98,14 @@ func TestServer_Names(t *testing.T) {
 	g := startGateway(t, Options{})
 	ctx := context.Background()
 	var made nfs3.CreateRes
-	g.call(t, nfs.NFSProcedureMkDir, &nfs3.MkDirArgs{NameArgs: nfs3.NameArgs{FH: g.root, Name: "dir"}, Set: nfs3.SetAttrs{Mode: new(uint32(0o750))}}, &made)
+	g.call(t, nfs.NFSProcedureMkDir, &nfs3.MkDirArgs{FH: g.root, Name: "dir", Set: nfs3.SetAttrs{Mode: new(uint32(0o750))}}, &made)
 	if made.Status != nfs.NFSStatusOk || made.Obj.Attr.Type != nfs.FileTypeDirectory || made.Obj.Attr.Mode != 0o750 ||
 		!made.Dir.HasBefore || made.Dir.After.Attr.Nlink != 3 || made.Obj.Attr.FSID != uint64(testVolume) {
 		t.Errorf("MKDIR: %+v", made)
 	}
 	dir := made.FH
 
-	exclusive := &nfs3.CreateArgs{NameArgs: nfs3.NameArgs{FH: dir, Name: "file"}, How: nfs3.Exclusive, Verifier: 42}
+	exclusive := &nfs3.CreateArgs{FH: dir, Name: "file", How: nfs3.Exclusive, Verifier: 42}
 	var again nfs3.CreateRes
 	g.call(t, nfs.NFSProcedureCreate, exclusive, &made)
 	g.call(t, nfs.NFSProcedureCreate, exclusive, &again)
@@ -119,17 +119,17 @@ func TestServer_Names(t *testing.T) {
 	g.call(t, nfs.NFSProcedureCreate, &nfs3.CreateArgs{NameArgs: exclusive.NameArgs, How: nfs3.Guarded}, &again)
 	wantStatus(t, "GUARDED CREATE", again.Status, nfs.NFSStatusExist)
 
-	g.call(t, nfs.NFSProcedureSymlink, &nfs3.SymlinkArgs{NameArgs: nfs3.NameArgs{FH: dir, Name: "sym"}, Target: "../x"}, &made)
+	g.call(t, nfs.NFSProcedureSymlink, &nfs3.SymlinkArgs{FH: dir, Name: "sym", Target: "../x"}, &made)
 	var target nfs3.ReadLinkRes
 	g.call(t, nfs.NFSProcedureReadlink, &nfs3.HandleArgs{FH: made.FH}, &target)
 	if string(target.Target) != "../x" || target.Obj.Attr.Type != nfs.FileTypeLink {
 		t.Errorf("READLINK: %+v", target)
 	}
-	g.call(t, nfs.NFSProcedureMkNod, &nfs3.MkNodArgs{NameArgs: nfs3.NameArgs{FH: dir, Name: "dev"}, Type: nfs.FileTypeBlock, Rdev: [2]uint32{8, 17}}, &made)
+	g.call(t, nfs.NFSProcedureMkNod, &nfs3.MkNodArgs{FH: dir, Name: "dev", Type: nfs.FileTypeBlock, Rdev: [2]uint32{8, 17}}, &made)
 	if made.Status != nfs.NFSStatusOk || made.Obj.Attr.Rdev != [2]uint32{8, 17} || made.Obj.Attr.Type != nfs.FileTypeBlock {
 		t.Errorf("MKNOD: %+v", made)
 	}
-	g.call(t, nfs.NFSProcedureMkNod, &nfs3.MkNodArgs{NameArgs: nfs3.NameArgs{FH: dir, Name: "reg"}, Type: nfs.FileTypeRegular}, &made)
+	g.call(t, nfs.NFSProcedureMkNod, &nfs3.MkNodArgs{FH: dir, Name: "reg", Type: nfs.FileTypeRegular}, &made)
 	wantStatus(t, "MKNOD of a regular file", made.Status, nfs.NFSStatusBadType)
 
 	var linked nfs3.LinkRes
@@ -349,7 +349,7 @@ func TestServer_BadInput(t *testing.T) {
 		}
 	}
 	var made nfs3.CreateRes
-	g.call(t, nfs.NFSProcedureSymlink, &nfs3.SymlinkArgs{NameArgs: nfs3.NameArgs{FH: g.root, Name: "s"}, Target: strings.Repeat("t", 4096)}, &made)
+	g.call(t, nfs.NFSProcedureSymlink, &nfs3.SymlinkArgs{FH: g.root, Name: "s", Target: strings.Repeat("t", 4096)}, &made)
 	wantStatus(t, "SYMLINK to 4096 bytes", made.Status, nfs.NFSStatusNameTooLong)
 	var linked nfs3.LinkRes
 	g.call(t, nfs.NFSProcedureLink, &nfs3.LinkArgs{FH: g.root, To: nfs3.NameArgs{FH: other(func(h *nfs3.Handle) { h.Volume++ }), Name: "x"}}, &linked)

@@ -67,7 +67,7 @@ func (c *crashing) apply(op *volume.Op) {
 	data, err := op.Encode(nil)
 	c.must(err)
 	index := uint64(len(c.entries)) + 2
-	c.entries = append(c.entries, &raftpb.Entry{Index: proto.Uint64(index), Term: proto.Uint64(testTerm), Type: raftpb.EntryNormal.Enum(), Data: data})
+	c.entries = append(c.entries, &raftpb.Entry{Index: new(index), Term: proto.Uint64(testTerm), Type: raftpb.EntryNormal.Enum(), Data: data})
 	if res, err := c.v.Apply(index, testTerm, data); err != nil || res.Err != volume.OK {
 		c.t.Fatalf("apply %d: errno %d, %v", index, res.Err, err)
 	}
@@ -102,7 +102,7 @@ func (c *crashing) crash() {
 	g, done := log.Group(uint64(testVolume)), make(chan error, 1)
 	g.Reset(1, 1, nil)
 	log.Append(wal.Append{Group: g, Entries: c.entries, Sync: true, Done: func(err error) { done <- err },
-		HardState: &raftpb.HardState{Term: proto.Uint64(testTerm), Vote: proto.Uint64(1), Commit: proto.Uint64(c.commit)}})
+		HardState: &raftpb.HardState{Term: proto.Uint64(testTerm), Vote: proto.Uint64(1), Commit: new(c.commit)}})
 	c.must(errors.Join(<-done, log.Close()))
 }
 

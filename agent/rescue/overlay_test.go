@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -218,9 +219,7 @@ func (r *run) tree(f disk.FS, dir string) map[string][]byte {
 		}
 		if info.Dir {
 			out[path] = nil
-			for p, b := range r.tree(f, path) {
-				out[p] = b
-			}
+			maps.Copy(out, r.tree(f, path))
 			continue
 		}
 		out[path] = r.read(f, path, info.SizeBytes)

@@ -98,12 +98,12 @@ func makeDataDirKnowing(t *testing.T, checkpointed int, commit uint64) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		entries = append(entries, &raftpb.Entry{Index: proto.Uint64(uint64(i) + 2), Term: proto.Uint64(testTerm),
+		entries = append(entries, &raftpb.Entry{Index: new(uint64(i) + 2), Term: proto.Uint64(testTerm),
 			Type: raftpb.EntryNormal.Enum(), Data: data})
 	}
 	done := make(chan error, 1)
 	log.Append(wal.Append{Group: g, Entries: entries, Sync: true, Done: func(err error) { done <- err },
-		HardState: &raftpb.HardState{Term: proto.Uint64(testTerm), Vote: proto.Uint64(1), Commit: proto.Uint64(commit)}})
+		HardState: &raftpb.HardState{Term: proto.Uint64(testTerm), Vote: proto.Uint64(1), Commit: new(commit)}})
 	if err := errors.Join(<-done, log.Close()); err != nil {
 		t.Fatal(err)
 	}

@@ -123,7 +123,7 @@ func nextRequest(rnd *rand.Rand, model []byte, region int, structured bool) (s *
 		n = min((n+diskBlock-1)/diskBlock*diskBlock, regionBytes-from)
 	}
 	at := region*regionBytes + from
-	s = &sent{region: region, command: command{offset: uint64(at), length: uint32(n)}}
+	s = &sent{region: region, offset: uint64(at), length: uint32(n)}
 	part := model[at : at+n]
 	switch rnd.IntN(7) {
 	case 0, 1:

@@ -145,7 +145,7 @@ func TestClusterFile_BothSpoilt(t *testing.T) {
 func TestClusterFile_CutShort(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		cuts := 0
-		for seed := uint64(0); seed < 20; seed++ {
+		for seed := range uint64(20) {
 			for k := 1; ; k++ {
 				mem := disk.NewMem(seed)
 				m, before := newMachine(t), uint64(0)

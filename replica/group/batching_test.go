@@ -8,7 +8,6 @@ import (
 	"trinas/replica/group/internal/admit"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // Goal: the first operation of a burst waits until as many have come as in each of the last eight, for 250 µs at most. One after
@@ -34,7 +33,7 @@ func TestGroup_Gathers(t *testing.T) {
 				}
 				ents := make([]*raftpb.Entry, len(g.batch))
 				for i := range ents {
-					ents[i] = &raftpb.Entry{Index: proto.Uint64(uint64(len(all) - len(g.batch) + i + 1))}
+					ents[i] = &raftpb.Entry{Index: new(uint64(len(all) - len(g.batch) + i + 1))}
 				}
 				g.proposed.accept(g.batch, ents)
 				g.batch = nil

@@ -5,7 +5,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // Raft starts an election when its own timeout expires. The additions below keep a guest's wait to
@@ -249,7 +248,7 @@ func (g *Group) Announce(node uint64) {
 
 // beat sends a member an extra heartbeat, outside the regular schedule.
 func (g *Group) beat(node uint64) {
-	g.send(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(node), Term: proto.Uint64(g.Term())})
+	g.send(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(g.self), To: new(node), Term: new(g.Term())})
 }
 
 // CampaignNow makes this member campaign at the next tick instead of waiting for an election

@@ -5,13 +5,12 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // Goal: who may not vote yet keeps the request, one of each node, until there is another leader or term; a hand-over's passes.
 func TestCampaign_Holds(t *testing.T) {
 	ask := func(from uint64, context string) *raftpb.Message {
-		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: proto.Uint64(from), Context: []byte(context)}
+		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: new(from), Context: []byte(context)}
 	}
 	c := newCampaign(1, 0)
 	if c.holds(ask(2, ""), false) {

@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-	"google.golang.org/protobuf/proto"
 )
 
 // This file holds the leader's side of a group with a witness. The leader decides which members
@@ -191,8 +190,8 @@ func (g *Group) hearWitness(m *raftpb.Message) {
 func (g *Group) answerFor(witness, index uint64) {
 	g.witnessTracker.counted = max(g.witnessTracker.counted, index)
 	// Raft refuses the message if the witness is not a member.
-	_ = g.raft.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: proto.Uint64(witness), To: proto.Uint64(g.self),
-		Term: proto.Uint64(g.view.Load().Term), Index: proto.Uint64(index)})
+	_ = g.raft.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(witness), To: new(g.self),
+		Term: new(g.view.Load().Term), Index: new(index)})
 }
 
 // readyForFailover reports whether a member could play its part in a failover if this leader were lost now,

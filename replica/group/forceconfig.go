@@ -47,11 +47,11 @@ func (g *Group) forceConfig(out func(id uint64) bool) (changed bool, err error) 
 		if err != nil {
 			return false, err
 		}
-		entries[i] = &raftpb.Entry{Type: kind.Enum(), Term: proto.Uint64(term), Index: proto.Uint64(last + 1 + uint64(i)), Data: data}
+		entries[i] = &raftpb.Entry{Type: kind.Enum(), Term: new(term), Index: new(last + 1 + uint64(i)), Data: data}
 	}
 	durable := make(chan error, 1)
 	g.wal.Append(wal.Append{Group: g.store.Group, Entries: entries, Sync: true, Done: func(err error) { durable <- err },
-		HardState: &raftpb.HardState{Term: proto.Uint64(term), Vote: proto.Uint64(g.self), Commit: proto.Uint64(last + uint64(len(entries)))}})
+		HardState: &raftpb.HardState{Term: new(term), Vote: new(g.self), Commit: new(last + uint64(len(entries)))}})
 	return true, <-durable
 }
 
@@ -161,12 +161,12 @@ func (c *configuration) without(out func(id uint64) bool, self uint64) (changes 
 		add(&raftpb.ConfChangeV2{})
 	}
 	if _, votes := c.Tracker.Voters[0][self]; !votes {
-		add(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(self)})
+		add(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(self)})
 	}
 	for _, id := range lost {
 		// Leaving a joint configuration may already have removed the member.
 		if _, there := c.Tracker.Progress[id]; there {
-			add(&raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(id)})
+			add(&raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(id)})
 		}
 	}
 	return changes, err

@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/internal/lead"
 	"trinas/replica/internal/remote"
@@ -156,8 +155,8 @@ func (g *Group) endTerm(now time.Duration) {
 	// followers from campaigning. Any message of the new term makes them stale.
 	for id := range g.lease.voters.IDs() {
 		if id != g.self {
-			g.send(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(id),
-				Term: proto.Uint64(g.raft.BasicStatus().GetTerm())})
+			g.send(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(g.self), To: new(id),
+				Term: new(g.raft.BasicStatus().GetTerm())})
 		}
 	}
 }

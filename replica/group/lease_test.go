@@ -100,7 +100,7 @@ func TestLease_EchoBelongsToTerm(t *testing.T) {
 // that the leader asked for is let through.
 func TestLease_Promise(t *testing.T) {
 	vote := func(from uint64, ctx string) *raftpb.Message {
-		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: proto.Uint64(from), Context: []byte(ctx)}
+		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: new(from), Context: []byte(ctx)}
 	}
 	l := newKeeper(time.Second)
 	if !l.forbidsVote(vote(2, ""), time.Second+299*time.Millisecond) || l.forbidsVote(vote(2, ""), time.Second+300*time.Millisecond) {

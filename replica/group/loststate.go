@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/internal/lead"
 )
@@ -72,8 +71,8 @@ func (g *Group) MarkStateLost(loss uint64) {
 // stepDown makes a leader or candidate a follower. Raft has no API for this, so stepDown feeds it a
 // message with a higher term.
 func (g *Group) stepDown() {
-	_ = g.raft.Step(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: proto.Uint64(g.self), To: proto.Uint64(g.self),
-		Term: proto.Uint64(g.raft.BasicStatus().GetTerm() + 1), Reject: proto.Bool(true)})
+	_ = g.raft.Step(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(g.self), To: new(g.self),
+		Term: new(g.raft.BasicStatus().GetTerm() + 1), Reject: new(true)})
 }
 
 // mustDrop reports whether m must be ignored because this member has lost state, is resuming a

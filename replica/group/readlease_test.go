@@ -111,8 +111,7 @@ func TestChanges(t *testing.T) {
 		name.End(true)
 		time.Sleep(lateTime - time.Millisecond)
 		knows("it may still be carried out", c.ask(), read(0, 1), false)
-		time.Sleep(time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(time.Millisecond)
 		knows("it cannot", c.ask(), read(0, 1), true)
 	})
 }

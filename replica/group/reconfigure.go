@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/internal/lead"
 )
@@ -75,10 +74,10 @@ func (g *Group) reconfigure(want []uint64) (waits uint64, done bool) {
 	}
 	cc := &raftpb.ConfChangeV2{Transition: raftpb.ConfChangeTransitionAuto.Enum()}
 	for _, id := range missing {
-		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(id)})
+		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(id)})
 	}
 	for _, id := range extra {
-		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(id)})
+		cc.Changes = append(cc.Changes, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(id)})
 	}
 	g.proposeChange(cc)
 	return 0, false
@@ -101,7 +100,7 @@ func (g *Group) ChangeMember(kind memberChange, node uint64) (err error) {
 	g.post(event{closing: done, call: func() {
 		defer close(done)
 		if g.Leads() {
-			err = g.tryChange(&raftpb.ConfChange{Type: kind.Enum(), NodeId: proto.Uint64(node)})
+			err = g.tryChange(&raftpb.ConfChange{Type: kind.Enum(), NodeId: new(node)})
 		}
 	}})
 	<-done
@@ -124,7 +123,7 @@ func (g *Group) Reconfigure(want []uint64) (waits uint64, settled bool) {
 }
 
 func (g *Group) change(kind memberChange, node uint64) {
-	g.proposeChange(&raftpb.ConfChange{Type: kind.Enum(), NodeId: proto.Uint64(node)})
+	g.proposeChange(&raftpb.ConfChange{Type: kind.Enum(), NodeId: new(node)})
 }
 
 // proposeChange proposes a configuration change. Raft drops the proposal while another change is in

@@ -41,7 +41,7 @@ func decodeCopiedWrite(origin uint64, b []byte) *copiedWrite {
 	if third := binary.LittleEndian.Uint64(b[copies.TokenBytes:]); third != 0 {
 		holders = append(holders, third)
 	}
-	return &copiedWrite{Copies: staging.Copies{Token: copies.Token(b), Holders: holders}, origin: origin}
+	return &copiedWrite{Token: copies.Token(b), Holders: holders, origin: origin}
 }
 
 // attach gives a proposal its reference, if its entry is still the copied operation enc. A copy serves

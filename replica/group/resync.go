@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/internal/flow"
 	"trinas/replica/internal/remote"
@@ -224,7 +223,7 @@ func decodeEntries(b []byte, index uint64) (a entriesAnswer, err error) {
 		}
 		end := entryHeadBytes + int(binary.LittleEndian.Uint32(b[9:]))
 		index++
-		a.entries = append(a.entries, &raftpb.Entry{Index: proto.Uint64(index), Term: proto.Uint64(word(b)),
+		a.entries = append(a.entries, &raftpb.Entry{Index: new(index), Term: new(word(b)),
 			Type: raftpb.EntryType(b[8]).Enum(), Data: b[entryHeadBytes:end:end]})
 		b = b[end:]
 	}

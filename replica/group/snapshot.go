@@ -47,7 +47,7 @@ func (g *Group) appendVote(m *raftpb.Message) (rest *raftpb.Message) {
 	if m.Term != nil || m.Vote != nil || m.Commit != nil {
 		a.Sync = g.noteVote(m)
 		// Keep the old commit index: the log does not reach the snapshot's index yet.
-		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: proto.Uint64(g.store.HardState().GetCommit())}
+		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: new(g.store.HardState().GetCommit())}
 	}
 	g.toLog(a)
 	return rest
@@ -103,7 +103,7 @@ func (g *Group) restore(m *raftpb.Message) error {
 		g.durable = 0
 		answers := m.GetResponses()
 		g.toLog(wal.Append{Group: g.store.Group, Entries: m.GetEntries(), Sync: true,
-			HardState: &raftpb.HardState{Term: proto.Uint64(g.term), Vote: proto.Uint64(g.vote), Commit: proto.Uint64(index)},
+			HardState: &raftpb.HardState{Term: new(g.term), Vote: new(g.vote), Commit: new(index)},
 			Done:      func(err error) { g.answer(answers, false, err) }})
 		g.installing = false
 		waiting := g.deferred
@@ -135,8 +135,8 @@ func (g *Group) skipTo(snapshot *raftpb.Snapshot) {
 	if snapshot == nil || snapshot.GetMetadata().GetIndex() < st.GetCommit() || st.Lead == 0 || st.RaftState != raft.StateFollower {
 		return
 	}
-	m := &raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: proto.Uint64(st.Lead), To: proto.Uint64(g.self),
-		Term: proto.Uint64(st.GetTerm()), Snapshot: snapshot}
+	m := &raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: new(st.Lead), To: new(g.self),
+		Term: new(st.GetTerm()), Snapshot: snapshot}
 	if !g.mustDrop(m) {
 		_ = g.raft.Step(m)
 	}

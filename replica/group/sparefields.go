@@ -69,7 +69,7 @@ func commitsStalledIn(m *raftpb.Message) bool { return m.GetRejectHint() != 0 }
 // putAdvice adds nothing for the zero advice, which is also that of a witness.
 func putAdvice(m *raftpb.Message, a traffic.Advice) {
 	if a.LeastBytes != 0 {
-		m.Index, m.LogTerm = proto.Uint64(a.LeastBytes), proto.Uint64(a.Third)
+		m.Index, m.LogTerm = new(a.LeastBytes), new(a.Third)
 	}
 	if a.Push {
 		m.Vote = proto.Uint64(1)
@@ -81,7 +81,7 @@ func adviceIn(m *raftpb.Message) traffic.Advice {
 }
 
 func putPortSpeed(m *raftpb.Message, bytesPerSecond int64) {
-	m.Commit = proto.Uint64(1 + uint64(bytesPerSecond))
+	m.Commit = new(1 + uint64(bytesPerSecond))
 }
 
 // portSpeedIn returns a speed of 0 if that is unknown. stated is false for a release up to 0.5.0.
@@ -90,9 +90,9 @@ func portSpeedIn(m *raftpb.Message) (bytesPerSecond int64, stated bool) {
 }
 
 func putWitnessPosition(m *raftpb.Message, k WitnessPosition) {
-	m.LogTerm, m.Index = proto.Uint64(k.Number), proto.Uint64(k.Index)
+	m.LogTerm, m.Index = new(k.Number), new(k.Index)
 	if k.Open {
-		m.Vote = proto.Uint64(k.Primary)
+		m.Vote = new(k.Primary)
 	}
 }
 
@@ -106,7 +106,7 @@ func witnessPositionIn(m *raftpb.Message) WitnessPosition {
 }
 
 func putLinkCost(m *raftpb.Message, cost lead.LinkCost) {
-	m.RejectHint = proto.Uint64(1 + uint64(cost))
+	m.RejectHint = new(1 + uint64(cost))
 }
 
 func linkCostIn(m *raftpb.Message) (cost lead.LinkCost, ok bool) {
@@ -116,7 +116,7 @@ func linkCostIn(m *raftpb.Message) (cost lead.LinkCost, ok bool) {
 	return lead.LinkCost(m.GetRejectHint() - 1), true
 }
 
-func putRanks(m *raftpb.Message) { m.Reject = proto.Bool(true) }
+func putRanks(m *raftpb.Message) { m.Reject = new(true) }
 
 func releaseIn(m *raftpb.Message) lead.Release {
 	if m.GetReject() {
@@ -129,7 +129,7 @@ func releaseIn(m *raftpb.Message) lead.Release {
 }
 
 func putHandover(m *raftpb.Message, h lead.Handover) {
-	m.RejectHint, m.Reject = proto.Uint64(uint64(h.Reason)), proto.Bool(h.EndsChoice)
+	m.RejectHint, m.Reject = new(uint64(h.Reason)), new(h.EndsChoice)
 }
 
 func handoverIn(m *raftpb.Message) lead.Handover {
@@ -138,7 +138,7 @@ func handoverIn(m *raftpb.Message) lead.Handover {
 
 func putBacklog(m *raftpb.Message, r backlog.Report) {
 	if r.PerSeek > 0 {
-		m.LogTerm, m.Index = proto.Uint64(uint64(r.Backlog)), proto.Uint64(uint64(r.PerSeek))
+		m.LogTerm, m.Index = new(uint64(r.Backlog)), new(uint64(r.PerSeek))
 	}
 }
 
@@ -154,11 +154,11 @@ func putDiskStalled(m *raftpb.Message) { m.Vote = proto.Uint64(2) }
 
 func diskStalledIn(m *raftpb.Message) bool { return m.GetVote() == 2 }
 
-func putReachedNodes(m *raftpb.Message, nodes NodeSet) { m.RejectHint = proto.Uint64(uint64(nodes)) }
+func putReachedNodes(m *raftpb.Message, nodes NodeSet) { m.RejectHint = new(uint64(nodes)) }
 
 func reachedNodesIn(m *raftpb.Message) NodeSet { return NodeSet(m.GetRejectHint()) }
 
-func putDurablePosition(m *raftpb.Message, number uint64) { m.LogTerm = proto.Uint64(number) }
+func putDurablePosition(m *raftpb.Message, number uint64) { m.LogTerm = new(number) }
 
 // durablePositionIn returns 0 if the witness has saved no position of this term.
 func durablePositionIn(m *raftpb.Message) (number uint64) { return m.GetLogTerm() }
@@ -170,7 +170,7 @@ func lostTailIn(m *raftpb.Message) bool { return m.GetRejectHint() != 0 }
 // putClosedPosition adds nothing if the position is open.
 func putClosedPosition(m *raftpb.Message, k WitnessPosition) {
 	if !k.Open {
-		m.LogTerm, m.Index = proto.Uint64(k.Term), proto.Uint64(k.Index)
+		m.LogTerm, m.Index = new(k.Term), new(k.Index)
 	}
 }
 

@@ -29,8 +29,8 @@ func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 		hs = &raftpb.HardState{}
 	}
 	index, _ := s.sm.Applied()
-	hs = &raftpb.HardState{Term: proto.Uint64(hs.GetTerm()), Vote: proto.Uint64(hs.GetVote()),
-		Commit: proto.Uint64(max(hs.GetCommit(), index))}
+	hs = &raftpb.HardState{Term: new(hs.GetTerm()), Vote: new(hs.GetVote()),
+		Commit: new(max(hs.GetCommit(), index))}
 	cs := &raftpb.ConfState{}
 	if err := proto.Unmarshal(s.sm.Conf(), cs); err != nil {
 		return nil, nil, fmt.Errorf("decode the saved configuration: %w", err)
@@ -51,7 +51,7 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 		return nil, fmt.Errorf("decode the configuration: %w", err)
 	}
 	return &raftpb.Snapshot{Data: data, Metadata: &raftpb.SnapshotMetadata{
-		ConfState: cs, Index: proto.Uint64(index), Term: proto.Uint64(term)}}, nil
+		ConfState: cs, Index: new(index), Term: new(term)}}, nil
 }
 
 // Configuration returns the encoded configuration of a group with the given voters, in the format

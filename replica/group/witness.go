@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"trinas/replica/disk"
 	"trinas/replica/transport"
@@ -140,7 +139,7 @@ func (w *Witness) beatAnswer(group uint64, s *witnessGroup, to uint64, context [
 }
 
 func (w *Witness) message(kind raftpb.MessageType, to, term uint64) *raftpb.Message {
-	return &raftpb.Message{Type: kind.Enum(), From: proto.Uint64(w.Self), To: proto.Uint64(to), Term: proto.Uint64(term)}
+	return &raftpb.Message{Type: kind.Enum(), From: new(w.Self), To: new(to), Term: new(term)}
 }
 
 // hearHeld answers the held vote request, either now or as soon as that is allowed. The caller
@@ -178,7 +177,7 @@ func (w *Witness) vote(group uint64, s *witnessGroup, m *raftpb.Message) {
 	}
 	switch {
 	case !free || !s.now.Mark.admits(from, m.GetLogTerm(), m.GetIndex()):
-		answer.Term, answer.Reject = proto.Uint64(s.now.Term), proto.Bool(true)
+		answer.Term, answer.Reject = new(s.now.Term), new(true)
 	case m.GetType() == raftpb.MsgVote:
 		putReachedNodes(answer, w.Reaches())
 		s.now.Term, s.now.Vote, s.answer = term, from, answer

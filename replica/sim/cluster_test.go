@@ -140,7 +140,7 @@ func TestCluster_HandOver(t *testing.T) {
 				done <- c.Node(writer).Transfer(ctx, "v", fmt.Sprintf("node%d", to))
 			}()
 			var longest time.Duration
-			for i := 0; i < 100; i++ {
+			for range 100 {
 				start := time.Now()
 				if res, err := c.Do(writer, vol, writeOp(f, 0, make([]byte, 4096)), 5*time.Second); err != nil || res.Err != 0 {
 					t.Fatalf("round %d: write: %v, errno %d", round, err, res.Err)

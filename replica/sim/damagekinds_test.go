@@ -157,7 +157,7 @@ func TestDamageMatrix_KnowsPurgedFiles(t *testing.T) {
 	if list == nil {
 		t.Fatal("debian/trinas.postrm has no list of names: adapt this test to the script")
 	}
-	for _, name := range strings.Fields(strings.ReplaceAll(string(list[1]), `\`, " ")) {
+	for name := range strings.FieldsSeq(strings.ReplaceAll(string(list[1]), `\`, " ")) {
 		isDirectory := name == "volumes" || slices.ContainsFunc(fileKinds(), func(k fileKind) bool {
 			return strings.HasPrefix(k.pattern, name+"/")
 		})

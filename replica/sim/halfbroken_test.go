@@ -143,7 +143,7 @@ func servedBesideWitness(fault halfFault, faulty uint64) []uint64 {
 // Goal: a primary that can send but not receive does not lock the other two out, whenever the fault begins between two heartbeats.
 func TestWitness_DeafPrimary(t *testing.T) {
 	t.Parallel()
-	for i := 0; i < 7; i++ {
+	for i := range 7 {
 		if testing.Short() && i > 0 {
 			break
 		}

@@ -111,7 +111,7 @@ func TestCluster_ResyncInterrupted(t *testing.T) {
 		c.Start(3)
 		time.Sleep(1500 * time.Millisecond)
 		c.Transfer(vol, 2) // the source changes
-		for slot := 0; slot < 40; slot++ {
+		for slot := range 40 {
 			write(1, slot*6, 5000+slot)
 			time.Sleep(50 * time.Millisecond)
 		}

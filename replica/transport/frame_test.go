@@ -126,8 +126,8 @@ func TestFrame_CoversRaftpb(t *testing.T) {
 }
 
 func exported(typ reflect.Type) (n int) {
-	for i := range typ.NumField() {
-		if typ.Field(i).IsExported() {
+	for field := range typ.Fields() {
+		if field.IsExported() {
 			n++
 		}
 	}

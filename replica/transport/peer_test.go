@@ -23,7 +23,7 @@ type pipes struct {
 }
 
 func newPipes() *pipes {
-	return &pipes{dialled: make(chan net.Conn, 2*lanes), silentListener: silentListener{closed: make(chan struct{})}}
+	return &pipes{dialled: make(chan net.Conn, 2*lanes), closed: make(chan struct{})}
 }
 
 func (p *pipes) dial(ctx context.Context, _ string) (net.Conn, error) {
@@ -60,8 +60,7 @@ func TestTransport_CallsWaitForPeers(t *testing.T) {
 		one := startNode(t, ca.identity(1), func(o *Options) { o.Listener, o.Dial = toOne, toTwo.dial })
 		two := startNode(t, ca.identity(2), func(o *Options) { o.Listener, o.Dial = toTwo, toOne.dial })
 		one.SetPeers(map[NodeID]string{2: "two"})
-		time.Sleep(greetTimeout / 2)
-		synctest.Wait()
+		synctest.Sleep(greetTimeout / 2)
 		if len(toTwo.dialled) != lanes || len(one.seen.events) > 0 || one.seen.logged.Len() > 0 || two.seen.logged.Len() > 0 {
 			t.Fatalf("%d connections wait, want %d; events %q; log:\n%s%s",
 				len(toTwo.dialled), lanes, one.seen.events, one.seen.logged.String(), two.seen.logged.String())
@@ -120,8 +119,7 @@ func TestPeer_Backoff(t *testing.T) {
 			}
 		})
 		one.SetPeers(map[NodeID]string{2: "two:1"})
-		time.Sleep(10 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Second)
 		var want []time.Duration
 		for at, delay := time.Duration(0), minBackoff; at < 10*time.Second; delay = min(2*delay, maxBackoff) {
 			want = append(want, at, at, at) // the lanes

@@ -8,7 +8,7 @@ import (
 func TestGroups(t *testing.T) {
 	w := newWorld(t)
 	f := w.must(in(w.pub, Create, "f").as(alice).set(mode(0o604)))
-	w.must(on(f, SetAttr).set(SetAttrs{GID: p(uint32(50))}))
+	w.must(on(f, SetAttr).set(SetAttrs{GID: new(uint32(50))}))
 	for _, c := range []struct {
 		cred Cred
 		want Errno
@@ -83,12 +83,12 @@ func TestSetID(t *testing.T) {
 			return on(w.suid, Write).data(0, []byte("x")).as(alice)
 		}, 0o2666},
 		{"write of nothing", func(w *world) Op { return on(w.suid, Write).as(bob) }, 0o6777},
-		{"truncate by another", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{Size: p(uint64(0))}).as(bob) }, 0o777},
-		{"chgrp by the owner", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{GID: p(uint32(50))}).as(alice) }, 0o777},
-		{"chown by root", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{UID: p(uint32(5))}) }, 0o777},
+		{"truncate by another", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{Size: new(uint64(0))}).as(bob) }, 0o777},
+		{"chgrp by the owner", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{GID: new(uint32(50))}).as(alice) }, 0o777},
+		{"chown by root", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{UID: new(uint32(5))}) }, 0o777},
 		{"chmod by a member", func(w *world) Op { return on(w.suid, SetAttr).set(mode(0o6755)).as(alice) }, 0o6755},
 		{"chmod by one outside the group", func(w *world) Op {
-			w.must(on(w.suid, SetAttr).set(SetAttrs{GID: p(uint32(99))}))
+			w.must(on(w.suid, SetAttr).set(SetAttrs{GID: new(uint32(99))}))
 			return on(w.suid, SetAttr).set(mode(0o6755)).as(alice)
 		}, 0o4755},
 		{"chmod of a link", func(w *world) Op { return on(w.link, SetAttr).set(mode(0o600)).as(alice) }, 0o777},
@@ -118,7 +118,7 @@ func TestInherit(t *testing.T) {
 		t.Errorf("elsewhere: group %d mode %#o", d.GID, d.Mode)
 	}
 	// Only root gives a new file to others; others' wish is left aside.
-	set := SetAttrs{UID: p(uint32(5)), GID: p(uint32(6)), Mode: p(uint32(0o644))}
+	set := SetAttrs{UID: new(uint32(5)), GID: new(uint32(6)), Mode: new(uint32(0o644))}
 	if f := w.must(in(w.pub, Create, "h").set(set)); f.UID != 5 || f.GID != 6 {
 		t.Errorf("root: %d:%d", f.UID, f.GID)
 	}

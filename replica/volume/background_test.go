@@ -59,7 +59,7 @@ func TestBackground_Frees(t *testing.T) {
 	for name, free := range map[string]func(f Attr) []Op{
 		"discard": func(f Attr) []Op { return []Op{on(f, Deallocate).read(0, 16*ExtentBytes)} },
 		"truncate": func(f Attr) []Op {
-			return []Op{on(f, SetAttr).set(SetAttrs{Size: p(uint64(0))}), on(f, SetAttr).set(SetAttrs{Size: p(uint64(ExtentBytes))})}
+			return []Op{on(f, SetAttr).set(SetAttrs{Size: new(uint64(0))}), on(f, SetAttr).set(SetAttrs{Size: new(uint64(ExtentBytes))})}
 		},
 		"remove": func(Attr) []Op { return []Op{in(rootDir, Remove, "disk")} },
 	} {

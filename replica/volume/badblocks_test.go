@@ -94,7 +94,7 @@ func TestBadBlock_TooMany(t *testing.T) {
 // Goal: a write of all that a file has of its last block cures that block, and a shorter one does not.
 func TestBadBlock_LastOfFile(t *testing.T) {
 	r := newLossRig(t, false)
-	r.must(on(r.file, SetAttr).set(SetAttrs{Size: p(uint64(ExtentBytes + 100))}))
+	r.must(on(r.file, SetAttr).set(SetAttrs{Size: new(uint64(ExtentBytes + 100))}))
 	r.checkpoint()
 	data, _ := r.paths()
 	must(t, r.mem.MakeUnreadable(data, ExtentBytes))

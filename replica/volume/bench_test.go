@@ -186,7 +186,7 @@ func BenchmarkOpen_Large(b *testing.B) {
 	fsys := disk.OS(b.TempDir())
 	r := newRig(b, fsys)
 	f := r.must(in(rootDir, Create, "disk"))
-	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(1 << 40))}))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(1 << 40))}))
 	must(b, r.v.Plant(f.File, slices.Values([]Run{{Offset: 0, End: 1 << 40}})))
 	for day := range uint64(30) {
 		r.must(snap(Snapshot, fmt.Sprint("day", day), f))

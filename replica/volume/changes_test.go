@@ -51,7 +51,7 @@ func TestChanges(t *testing.T) {
 	r.v.MarkConsistent(0)
 	const size, block = 1 << 40, disk.BlockBytes
 	f := r.must(in(rootDir, Create, "f"))
-	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(size))}))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(size))}))
 	take := func(name string) SnapshotRef {
 		r.must(snap(Snapshot, name, f))
 		return SnapshotRef{f.File, f.Gen, name}

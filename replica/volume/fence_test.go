@@ -37,15 +37,15 @@ func TestFence(t *testing.T) {
 		may  [4]bool // nodes 1 to 3
 	}{
 		{"never activated", nil, [4]bool{1: true, 2: true, 3: true}},
-		{"node 1", p(activateOp(image, 1, 1, 2, 3)), [4]bool{1: true}},
-		{"node 1 again", p(activateOp(image, 1, 1, 2, 3)), [4]bool{1: true}},
-		{"live migration to node 2", p(activateOp(image, 2, 1, 2, 3)), [4]bool{1: true, 2: true}},
-		{"the old side stops", p(from(1, on(image, Deactivate))), [4]bool{2: true}},
-		{"node 2 is lost, 3 takes over", p(activateOp(image, 3, 1, 3)), [4]bool{3: true}},
-		{"node 3 stops; 2 may not come in between", p(from(3, on(image, Deactivate))), [4]bool{1: true, 3: true}},
-		{"a deactivation opens nothing", p(from(2, on(image, Deactivate))), [4]bool{1: true, 3: true}},
-		{"node 2 activates anew", p(activateOp(image, 2, 1, 2, 3)), [4]bool{2: true}},
-		{"and stops", p(from(2, on(image, Deactivate))), [4]bool{1: true, 2: true, 3: true}},
+		{"node 1", new(activateOp(image, 1, 1, 2, 3)), [4]bool{1: true}},
+		{"node 1 again", new(activateOp(image, 1, 1, 2, 3)), [4]bool{1: true}},
+		{"live migration to node 2", new(activateOp(image, 2, 1, 2, 3)), [4]bool{1: true, 2: true}},
+		{"the old side stops", new(from(1, on(image, Deactivate))), [4]bool{2: true}},
+		{"node 2 is lost, 3 takes over", new(activateOp(image, 3, 1, 3)), [4]bool{3: true}},
+		{"node 3 stops; 2 may not come in between", new(from(3, on(image, Deactivate))), [4]bool{1: true, 3: true}},
+		{"a deactivation opens nothing", new(from(2, on(image, Deactivate))), [4]bool{1: true, 3: true}},
+		{"node 2 activates anew", new(activateOp(image, 2, 1, 2, 3)), [4]bool{2: true}},
+		{"and stops", new(from(2, on(image, Deactivate))), [4]bool{1: true, 2: true, 3: true}},
 	}
 	for _, step := range steps {
 		if step.op != nil {
@@ -61,11 +61,11 @@ func TestFence(t *testing.T) {
 			if res := r.do(write(image, node, "data")); res.Err != want {
 				t.Errorf("%s: write from node %d: errno %d, want %d", step.name, node, res.Err, want)
 			}
-			size := on(image, SetAttr).set(SetAttrs{Size: p(uint64(4))})
+			size := on(image, SetAttr).set(SetAttrs{Size: new(uint64(4))})
 			if res := r.do(from(node, size)); res.Err != want {
 				t.Errorf("%s: setattr from node %d: errno %d, want %d", step.name, node, res.Err, want)
 			}
-			empty := in(rootDir, Create, "image").set(SetAttrs{Size: p(uint64(4))})
+			empty := in(rootDir, Create, "image").set(SetAttrs{Size: new(uint64(4))})
 			if res := r.do(from(node, empty)); res.Err != want {
 				t.Errorf("%s: create over it from node %d: errno %d, want %d", step.name, node, res.Err, want)
 			}

@@ -68,7 +68,7 @@ func TestReadMap(t *testing.T) {
 	for i := range uint64(runs) {
 		r.must(on(f, Write).data(i*3*disk.BlockBytes+100, bytes.Repeat([]byte{1}, disk.BlockBytes)))
 	}
-	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(1 << 40))}))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(1 << 40))}))
 	var got []Run
 	asked := 0
 	for at, all := uint64(0), false; !all; asked++ {

@@ -83,7 +83,7 @@ func indirectWriteOf(e Entry) (*IndirectWrite, error) {
 	if err := r.decode(&op); err != nil {
 		return nil, fmt.Errorf("%w: entry %d: %w", ErrDamaged, e.Index, err)
 	}
-	d := &IndirectWrite{footprint: footprint{index: e.Index, file: op.File, off: op.Offset, end: op.end()}, until: e.Index, object: r.object(), indirectRecord: r}
+	d := &IndirectWrite{index: e.Index, file: op.File, off: op.Offset, end: op.end(), until: e.Index, object: r.object(), indirectRecord: r}
 	for block := range r.blocks() {
 		if at := d.off + block*disk.BlockBytes; r.sum(block) != 0 {
 			d.pieces = extend(d.pieces, at, at+disk.BlockBytes)

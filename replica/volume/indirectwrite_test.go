@@ -160,7 +160,7 @@ func (d *indirectRig) checkpoint() {
 
 // newFile replaces the file by one that is large enough for indirect writes.
 func (d *indirectRig) newFile() {
-	d.log(d.next(), in(rootDir, Remove, "f"), in(rootDir, Create, "f").set(SetAttrs{Size: p(uint64(indirectEnd))}))
+	d.log(d.next(), in(rootDir, Remove, "f"), in(rootDir, Create, "f").set(SetAttrs{Size: new(uint64(indirectEnd))}))
 	if r := d.commitAll(); !d.crashed {
 		d.play.files = []Attr{r.Obj.After}
 		d.log(d.next(), d.write(0, 4), d.write(4, 4), d.write(8, 4), d.write(12, 4))
@@ -183,7 +183,7 @@ func (d *indirectRig) some(near uint64) Op {
 	case 0:
 		op.Kind, op.Count, op.Data = Deallocate, 4<<20, nil
 	case 1:
-		return on(d.file(), SetAttr).set(SetAttrs{Size: p(op.Offset + 100)})
+		return on(d.file(), SetAttr).set(SetAttrs{Size: new(op.Offset + 100)})
 	case 2:
 		op.Data = make([]byte, MaxIOBytes)
 	case 3, 4, 5:
@@ -329,7 +329,7 @@ func TestPlan(t *testing.T) {
 		"freed":               {func(d *indirectRig, op *Op) { freed(d) }, 0},
 		"freed, a checkpoint": {func(d *indirectRig, op *Op) { freed(d); d.checkpoint() }, 1},
 		"cut": {func(d *indirectRig, op *Op) {
-			done(d, on(d.file(), SetAttr).set(SetAttrs{Size: p(uint64(5 << 20))}))
+			done(d, on(d.file(), SetAttr).set(SetAttrs{Size: new(uint64(5 << 20))}))
 		}, 0},
 		"repaired": {func(d *indirectRig, op *Op) {
 			done(d, d.write(at, 1))

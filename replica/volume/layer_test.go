@@ -303,7 +303,7 @@ func TestLayers(t *testing.T) {
 		m.v.MarkConsistent(0)
 		for i := range 2 {
 			f := m.must(in(rootDir, Create, fmt.Sprint("f", i)))
-			m.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(modelFrom))}))
+			m.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(modelFrom))}))
 			m.files[f.File], m.attrs[f.File] = []byte{}, f
 		}
 		var waiting []Op

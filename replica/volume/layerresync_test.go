@@ -151,7 +151,7 @@ func TestRestore_Freed(t *testing.T) {
 		},
 		"trimmed, then merged": func(r *rig, f, clone Attr) {
 			for _, f := range []Attr{f, clone} {
-				r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(100))}))
+				r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(100))}))
 			}
 			r.must(snap(DeleteSnapshot, "s", f))
 			if r.tidy() == 0 || r.v.table.inodes[f.File].top == nil {

@@ -21,7 +21,7 @@ func sampleOps() []Op {
 		Cred: Cred{UID: 4, GID: 5, Groups: groups}, File: 6, Gen: 7,
 	}
 	sets := SetAttrs{
-		Mode: p(uint32(0o7777)), UID: p(uint32(1)), GID: p(uint32(2)), Size: p(uint64(1 << 40)),
+		Mode: new(uint32(0o7777)), UID: new(uint32(1)), GID: new(uint32(2)), Size: new(uint64(1 << 40)),
 		AtimeHow: TimeClient, MtimeHow: TimeServer, Atime: -1, Mtime: 1 << 62,
 	}
 	var ops []Op
@@ -41,7 +41,7 @@ func sampleOps() []Op {
 	add(ReadDir, func(op *Op) { op.Offset, op.Count, op.Size = 9, 10, 11 })
 	add(FSStat, nil)
 	add(Commit, nil)
-	add(SetAttr, func(op *Op) { op.Set, op.Guard = sets, p(int64(-9)) })
+	add(SetAttr, func(op *Op) { op.Set, op.Guard = sets, new(int64(-9)) })
 	add(SetAttr, nil)
 	add(Write, func(op *Op) { op.Offset, op.Data = 12, []byte("payload") })
 	add(Create, func(op *Op) { op.Name, op.How, op.Set, op.Verifier = strings.Repeat("x", maxName), Exclusive, sets, 99 })

@@ -9,7 +9,6 @@ import (
 	"trinas/replica/disk"
 	"trinas/replica/volume/internal/object"
 	"trinas/replica/volume/internal/overflow"
-	"trinas/replica/volume/internal/wire"
 )
 
 // Open loads a volume's checkpoint, and changes nothing on the disk. The caller must have synced the
@@ -84,7 +83,7 @@ func (v *Volume) loadIncremental(reference []byte) (err error) {
 	if s.table, s.baseBytes, s.records, err = loadTableFile(v.fs, s.file); err != nil {
 		return err
 	}
-	d := &tableDecoder{Decoder: wire.Decoder{Data: s.table.metadata}, maps: s.table.maps}
+	d := &tableDecoder{Data: s.table.metadata, maps: s.table.maps}
 	if err := d.decodeImage(v); err != nil {
 		return &damage{file: s.file.name(), offset: s.file.length, reason: err.Error()}
 	}

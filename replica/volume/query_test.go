@@ -35,8 +35,8 @@ func TestRead_Beside(t *testing.T) {
 	r.must(on(f, Write).data(0, []byte("hello")))
 
 	onRead(mem, func() {
-		r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(0))}))
-		r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(1 << 20))}))
+		r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(0))}))
+		r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(1 << 20))}))
 	})
 	res := r.ask(on(f, Read).read(0, 5))
 	if res.Err != OK || string(res.Data) != "\x00\x00\x00\x00\x00" || res.Obj.After != r.attr(f) {
@@ -292,7 +292,7 @@ func TestConcurrent(t *testing.T) {
 	for i := range 2000 {
 		f := files[i%3]
 		if i%10 == 0 {
-			r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(0))}))
+			r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(0))}))
 		}
 		r.must(on(f, Write).data(uint64(i%3+1)*4096, bytes.Repeat([]byte{byte(i)}, 4096)))
 	}

@@ -158,7 +158,7 @@ func TestReadBack_Markers(t *testing.T) {
 	r := newReadBackRig(t, false)
 	end, err := r.v.BeginResync(t.Context())
 	defer end()
-	must(t, errors.Join(err, r.v.claim(&IndirectWrite{object: r.large.File, footprint: footprint{end: 1, index: r.index + 1}})))
+	must(t, errors.Join(err, r.v.claim(&IndirectWrite{object: r.large.File, end: 1, index: r.index + 1})))
 	must(t, r.v.objects.RecordLoss(r.large.File, 3))
 	loss := object.LostPath(r.large.File, 3)
 	for _, name := range []string{resyncMark, loss, writeIntent{object: r.large.File}.path()} {

@@ -16,7 +16,7 @@ import (
 )
 
 func salvage(fsys disk.FS, canReplay bool) (*Volume, *SalvageReport, error) {
-	return Salvage(fsys, SalvageOptions{Options: Options{Rescue: func(*BadBlock) {}}, ID: 7, Found: fsys,
+	return Salvage(fsys, SalvageOptions{Rescue: func(*BadBlock) {}, ID: 7, Found: fsys,
 		CanReplay: func(_, _, _ uint64) bool { return canReplay }})
 }
 

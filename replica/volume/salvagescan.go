@@ -92,7 +92,7 @@ func uncheckedFirstRecord(b []byte) []byte {
 // splitFirstRecord returns the metadata of a first record, whose patch is a single literal, and the
 // block maps that can be decoded. If the lengths are damaged, all of the record counts as metadata.
 func splitFirstRecord(record []byte) (metadata []byte, maps map[mapKey]*extent.Map) {
-	d := &tableDecoder{Decoder: wire.Decoder{Data: record}}
+	d := &tableDecoder{Data: record}
 	length, patchBytes := d.Uvarint(), d.Uvarint()
 	patchStart := d.Offset
 	if d.Uvarint() != length || d.Short || length == 0 || length > patchBytes {
@@ -214,7 +214,7 @@ func (s *tableScan) scanLayers(b []byte, maps map[mapKey]*extent.Map) {
 			continue
 		}
 		t := newTable()
-		d := &tableDecoder{Decoder: wire.Decoder{Data: b[off:]}, maps: maps}
+		d := &tableDecoder{Data: b[off:], maps: maps}
 		if d.decodeLayers(&t); d.ok() && len(t.layers) > 0 {
 			s.layers = t
 			return

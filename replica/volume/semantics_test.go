@@ -24,7 +24,7 @@ func newWorld(t *testing.T) *world {
 	w.tmp = w.must(in(rootDir, MkDir, "tmp").set(mode(0o1777)))
 	w.priv = w.must(in(w.pub, MkDir, "priv").as(alice).set(mode(0o700)))
 	w.setgid = w.must(in(rootDir, MkDir, "setgid"))
-	w.setgid = w.must(on(w.setgid, SetAttr).set(SetAttrs{Mode: p(uint32(0o2777)), GID: p(uint32(77))}))
+	w.setgid = w.must(on(w.setgid, SetAttr).set(SetAttrs{Mode: new(uint32(0o2777)), GID: new(uint32(77))}))
 	w.full = w.must(in(w.pub, MkDir, "full").as(alice).set(mode(0o755)))
 	w.must(in(w.full, Create, "x").as(alice))
 	w.dir = w.must(in(w.pub, MkDir, "dir").as(alice).set(mode(0o755)))
@@ -83,17 +83,17 @@ func TestErrno(t *testing.T) {
 		{"write, offset wraps", func(w *world) Op { return on(w.file, Write).data(^uint64(0), []byte("xx")) }, EFBIG},
 		{"write nothing", func(w *world) Op { return on(w.file, Write).data(5, nil) }, OK},
 
-		{"grow too far", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{Size: p(uint64(MaxFileBytes + 1))}) }, EFBIG},
-		{"resize a directory", func(w *world) Op { return on(w.dir, SetAttr).set(SetAttrs{Size: p(uint64(0))}) }, EISDIR},
-		{"resize a fifo", func(w *world) Op { return on(w.fifo, SetAttr).set(SetAttrs{Size: p(uint64(0))}) }, EINVAL},
-		{"resize others' file", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{Size: p(uint64(0))}).as(bob) }, EACCES},
+		{"grow too far", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{Size: new(uint64(MaxFileBytes + 1))}) }, EFBIG},
+		{"resize a directory", func(w *world) Op { return on(w.dir, SetAttr).set(SetAttrs{Size: new(uint64(0))}) }, EISDIR},
+		{"resize a fifo", func(w *world) Op { return on(w.fifo, SetAttr).set(SetAttrs{Size: new(uint64(0))}) }, EINVAL},
+		{"resize others' file", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{Size: new(uint64(0))}).as(bob) }, EACCES},
 		{"chmod others' file", func(w *world) Op { return on(w.suid, SetAttr).set(mode(0o777)).as(bob) }, EPERM},
-		{"chown by the owner", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{UID: p(uint32(2000))}).as(alice) }, EPERM},
-		{"chown to himself", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{UID: p(uint32(1000))}).as(alice) }, OK},
-		{"chown to -1", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{UID: p(noOwner)}) }, EINVAL},
-		{"chgrp to own group", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{GID: p(uint32(50))}).as(alice) }, OK},
-		{"chgrp to another group", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{GID: p(uint32(51))}).as(alice) }, EPERM},
-		{"chgrp others' file", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{GID: p(uint32(2000))}).as(bob) }, EPERM},
+		{"chown by the owner", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{UID: new(uint32(2000))}).as(alice) }, EPERM},
+		{"chown to himself", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{UID: new(uint32(1000))}).as(alice) }, OK},
+		{"chown to -1", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{UID: new(noOwner)}) }, EINVAL},
+		{"chgrp to own group", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{GID: new(uint32(50))}).as(alice) }, OK},
+		{"chgrp to another group", func(w *world) Op { return on(w.file, SetAttr).set(SetAttrs{GID: new(uint32(51))}).as(alice) }, EPERM},
+		{"chgrp others' file", func(w *world) Op { return on(w.suid, SetAttr).set(SetAttrs{GID: new(uint32(2000))}).as(bob) }, EPERM},
 		{"touch others' file", func(w *world) Op {
 			return on(w.file, SetAttr).set(SetAttrs{MtimeHow: TimeServer}).as(bob)
 		}, EACCES},
@@ -105,12 +105,12 @@ func TestErrno(t *testing.T) {
 		}, EPERM},
 		{"guard that fits not", func(w *world) Op {
 			op := on(w.file, SetAttr).set(mode(0o600))
-			op.Guard = p(int64(1))
+			op.Guard = new(int64(1))
 			return op
 		}, ENOTSYNC},
 		{"guard that fits", func(w *world) Op {
 			op := on(w.file, SetAttr).set(mode(0o600))
-			op.Guard = p(w.attr(w.file).Ctime)
+			op.Guard = new(w.attr(w.file).Ctime)
 			return op
 		}, OK},
 
@@ -134,10 +134,10 @@ func TestErrno(t *testing.T) {
 		{"create a/b", func(w *world) Op { return in(w.pub, Create, slash) }, EACCES},
 		{"create nothing", func(w *world) Op { return in(w.pub, Create, "") }, EACCES},
 		{"create too large", func(w *world) Op {
-			return in(w.pub, Create, "large").set(SetAttrs{Size: p(uint64(MaxFileBytes + 1))})
+			return in(w.pub, Create, "large").set(SetAttrs{Size: new(uint64(MaxFileBytes + 1))})
 		}, EFBIG},
 		{"empty others' file by create", func(w *world) Op {
-			return in(w.pub, Create, "file").as(bob).set(SetAttrs{Size: p(uint64(0))})
+			return in(w.pub, Create, "file").as(bob).set(SetAttrs{Size: new(uint64(0))})
 		}, EACCES},
 		{"create over a directory", func(w *world) Op { return in(w.pub, Create, "dir") }, OK},
 		{"mkdir over a file", func(w *world) Op { return in(w.pub, MkDir, "file") }, EEXIST},
@@ -333,11 +333,11 @@ func TestExclusive(t *testing.T) {
 func TestUnchecked(t *testing.T) {
 	w := newWorld(t)
 	w.must(on(w.file, Write).data(0, []byte("hello")))
-	set := SetAttrs{Mode: p(uint32(0o777)), UID: p(uint32(9))}
+	set := SetAttrs{Mode: new(uint32(0o777)), UID: new(uint32(9))}
 	if a := w.must(in(w.pub, Create, "file").set(set)); a.File != w.file.File || a.Mode != 0o640 || a.UID != 1000 || a.SizeBytes != 5 {
 		t.Errorf("kept: %+v", a)
 	}
-	set.Size = p(uint64(2))
+	set.Size = new(uint64(2))
 	if a := w.must(in(w.pub, Create, "file").set(set)); a.Mode != 0o640 || a.SizeBytes != 2 {
 		t.Errorf("cut: %+v", a)
 	}

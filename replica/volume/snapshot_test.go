@@ -37,8 +37,8 @@ func TestWrite_Stale(t *testing.T) {
 			r.must(snap(Rollback, "s", f))
 		},
 		"cut": func(r *rig, f Attr) {
-			r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(50))}))
-			r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(8192))}))
+			r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(50))}))
+			r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(8192))}))
 		},
 		"merge": func(r *rig, f Attr) {
 			r.prepared(on(f, Write).data(100, []byte("NEW")))
@@ -142,7 +142,7 @@ func TestSnapshot_Life(t *testing.T) {
 	r.must(on(f, Write).data(4096, bytes.Repeat([]byte("new "), 1024)))
 	clone := r.must(on(f, Clone).to(rootDir, "clone"))
 	r.must(snap(Snapshot, "t", f))
-	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(4))}))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(4))}))
 	r.must(snap(Rollback, "t", f))
 	if a := r.attr(f); a.SizeBytes != 8192 || a.UsedBytes != 8192 || a.Nlink != 2 || r.text(f, 4092, 8) != "old new " {
 		t.Fatalf("after the rollback: %+v, %q", a, r.text(f, 4092, 8))
@@ -287,7 +287,7 @@ func TestSnapshot_Rescue(t *testing.T) {
 // TestSnapshot_OfCut: a file that was cut, and of which the layer below was cut since, shows as many blocks in its next snapshot as it has.
 func TestSnapshot_OfCut(t *testing.T) {
 	r, f := layered(t)
-	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(100))}))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(100))}))
 	r.must(snap(DeleteSnapshot, "s", f))
 	op, err := r.v.NextGCStep()
 	must(t, err)

@@ -41,7 +41,7 @@ func TestStage_Races(t *testing.T) {
 		"an unapplied write": {func(d *indirectRig) { d.log(d.next(), d.write(at+1, 1)) }, 0},
 		"a discard":          {func(d *indirectRig) { done(d, on(d.file(), Deallocate).read(at*quarter, quarter)) }, 0},
 		"a snapshot":         {func(d *indirectRig) { done(d, snap(Snapshot, "s", d.file())) }, 0},
-		"a truncation":       {func(d *indirectRig) { done(d, on(d.file(), SetAttr).set(SetAttrs{Size: p(uint64(5 << 20))})) }, 0},
+		"a truncation":       {func(d *indirectRig) { done(d, on(d.file(), SetAttr).set(SetAttrs{Size: new(uint64(5 << 20))})) }, 0},
 		"a fence":            {func(d *indirectRig) { op := on(d.file(), Activate); op.Node = 2; done(d, op) }, 0},
 		"a pause":            {func(d *indirectRig) { _, resume := d.v.PauseIndirectWrites(); resume() }, 0},
 		"a crash":            {(*indirectRig).crashAndCheck, 0},

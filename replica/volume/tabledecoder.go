@@ -103,7 +103,7 @@ func (d *tableDecoder) mark() {
 
 // decodeImage reads an image into v, which is new. The offset is where decoding stopped.
 func decodeImage(v *Volume, b []byte) (offset int, err error) {
-	d := &tableDecoder{Decoder: wire.Decoder{Data: b}}
+	d := &tableDecoder{Data: b}
 	err = d.decodeImage(v)
 	return d.Offset, err
 }

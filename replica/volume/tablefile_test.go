@@ -21,7 +21,7 @@ func largeRig(t testing.TB, fsys disk.FS) (*rig, []Attr) {
 	var files []Attr
 	for i := range 4 {
 		f := r.must(in(rootDir, Create, fmt.Sprint("disk", i)))
-		r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(imageBytes))}))
+		r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(imageBytes))}))
 		must(t, r.v.Plant(f.File, slices.Values([]Run{{Offset: 0, End: imageBytes}})))
 		files = append(files, f)
 	}

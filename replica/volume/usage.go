@@ -182,13 +182,13 @@ func (c *usageCount) addFile(in *inode, sum *DirectoryUsage, listed bool) {
 		sum.Bytes += unlayered
 		return
 	}
-	c.owners[in.id] = &owner{FileUsage: FileUsage{Attr: in.attr(), UniqueBytes: unlayered}, sum: sum, top: in.top}
+	c.owners[in.id] = &owner{Attr: in.attr(), UniqueBytes: unlayered, sum: sum, top: in.top}
 }
 
 // addCopy adds layers to the owner of all copies, which has no file's ID.
 func (c *usageCount) addCopy(s *snapshot) {
 	if c.owners[0] == nil {
-		c.owners[0] = &owner{FileUsage: FileUsage{Path: c.opt.Copies, Removed: true}, sum: c.directory(c.opt.Copies)}
+		c.owners[0] = &owner{Path: c.opt.Copies, Removed: true, sum: c.directory(c.opt.Copies)}
 		c.owners[0].sum.Files++
 	}
 	c.owners[0].snaps = append(c.owners[0].snaps, s)
@@ -202,7 +202,7 @@ func (c *usageCount) addSnapshots(t *table) {
 		}
 		o := c.owners[s.file]
 		if o == nil {
-			o = &owner{FileUsage: FileUsage{Attr: Attr{File: s.file, Gen: s.gen}, Path: s.path, Removed: t.inodes[s.file] == nil}}
+			o = &owner{Attr: Attr{File: s.file, Gen: s.gen}, Path: s.path, Removed: t.inodes[s.file] == nil}
 			c.owners[s.file] = o
 		}
 		if o.snaps = append(o.snaps, s); !IsAutomatic(s.name) {

@@ -219,7 +219,7 @@ func (r *rig) repair(t *testing.T, found []Part, index uint64, node uint16) {
 func TestRepair_Void(t *testing.T) {
 	for name, change := range map[string]func(f Attr) Op{
 		"write":    func(f Attr) Op { return on(f, Write).data(100, []byte("new")) },
-		"truncate": func(f Attr) Op { return on(f, SetAttr).set(SetAttrs{Size: p(uint64(10))}) },
+		"truncate": func(f Attr) Op { return on(f, SetAttr).set(SetAttrs{Size: new(uint64(10))}) },
 		"remove":   func(Attr) Op { return in(rootDir, Remove, "f") },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -256,7 +256,7 @@ func TestVerify_AtOnePlace(t *testing.T) {
 		f, other := r.must(in(rootDir, Create, "f")), r.must(in(rootDir, Create, "other"))
 		for i, change := range []Op{
 			on(f, Write).data(0, []byte("changed")),
-			on(f, SetAttr).set(SetAttrs{Size: p(uint64(1))}),
+			on(f, SetAttr).set(SetAttrs{Size: new(uint64(1))}),
 			in(rootDir, Remove, "f"),
 		} {
 			r.must(on(f, Write).data(0, bytes.Repeat([]byte{9}, 100<<10)))

@@ -126,8 +126,6 @@ func (r *rig) digest(objects bool) [32]byte {
 	return d
 }
 
-func p[T any](v T) *T { return &v }
-
 func mode(m uint32) SetAttrs { return SetAttrs{Mode: &m} }
 
 // in starts an operation on a name in a directory.

@@ -240,9 +240,9 @@ func TestWrite_Zeros(t *testing.T) {
 	if info, err := fs.Stat(object.Path(f.File)); err != nil || info.AllocatedBytes != 1<<20-31*4096 {
 		t.Errorf("object: %+v, %v", info, err)
 	}
-	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(1<<20 + 200<<10 + 1))}))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(1<<20 + 200<<10 + 1))}))
 	used((50 + 1 - 31) * 4096)
-	r.must(on(f, SetAttr).set(SetAttrs{Size: p(uint64(0))}))
+	r.must(on(f, SetAttr).set(SetAttrs{Size: new(uint64(0))}))
 	used(0)
 }
 

@@ -81,8 +81,7 @@ func testFullLog(t *testing.T, fault error) {
 	for range 40 {
 		add()
 	}
-	time.Sleep(time.Hour)
-	synctest.Wait()
+	synctest.Sleep(time.Hour)
 	if _, busy := l.Progress(); busy || !l.LacksSpace() || l.Err() != nil || l.InFlight() != 0 {
 		t.Fatalf("full for an hour: busy %t, lacks room %t, error %v", busy, l.LacksSpace(), l.Err())
 	}
@@ -92,8 +91,7 @@ func testFullLog(t *testing.T, fault error) {
 	}
 	mem.OnOp(nil)
 	mem.SetSpace(20 * small)
-	time.Sleep(2 * spaceWait)
-	synctest.Wait()
+	synctest.Sleep(2 * spaceWait)
 	if uint64(len(acked)) != last || l.LacksSpace() {
 		t.Fatalf("with room again %d of %d entries are acknowledged", len(acked), last)
 	}

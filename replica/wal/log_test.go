@@ -349,8 +349,7 @@ func TestLog_Idle(t *testing.T) {
 			t.Error("an idle log does", op)
 			return nil
 		})
-		time.Sleep(24 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(24 * time.Hour)
 		mem.OnOp(nil)
 		must(t, l.Close())
 	})

@@ -46,7 +46,7 @@ type peerBench struct {
 
 // measurePeers runs the part "ceph". On failure the labs' folders stay.
 func measurePeers(ctx context.Context, s settings) (f *figures, err error) {
-	b := &peerBench{bench: bench{settings: s, started: time.Now()}, images: map[*system][]string{}}
+	b := &peerBench{settings: s, started: time.Now(), images: map[*system][]string{}}
 	var labs []*lab.Lab
 	defer func() {
 		for _, l := range labs {

@@ -69,7 +69,7 @@ func (b *usersBench) guestRow(name string, units []string, key string, workload 
 		}
 		return parseGuest(out, key, len(units))
 	}
-	return usersRow{name: name, units: units, hardware: hardware{slow: b.slow}, needsRoot: true, measure: measure}
+	return usersRow{name: name, units: units, slow: b.slow, needsRoot: true, measure: measure}
 }
 
 // parseGuest returns the figures of the lines that begin with "key = ". It expects count of them, all above 0.

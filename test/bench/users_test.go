@@ -35,8 +35,8 @@ func TestParseColumns(t *testing.T) {
 // Goal: a failed cell is marked and reported, and costs no other cell.
 func TestPrintTable_FailedCell(t *testing.T) {
 	rows := []usersRow{
-		{name: "copy", units: []string{"MB/s", "flushes"}, hardware: hardware{slow: 4}},
-		{name: "read", units: []string{"IOPS"}, hardware: hardware{slow: 1}},
+		{name: "copy", units: []string{"MB/s", "flushes"}, slow: 4},
+		{name: "read", units: []string{"IOPS"}, slow: 1},
 	}
 	var out strings.Builder
 	err := printTable(&out, rows, []column{{title: "A"}, {title: "B"}}, 1, func(r usersRow, c column) ([]float64, error) {

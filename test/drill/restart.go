@@ -91,7 +91,7 @@ func restart(ctx context.Context, l *lab.Lab, disks []*guestDisk, victim, other 
 // make makes the disk, through a node.
 func (d *guestDisk) make(ctx context.Context, n *lab.Node) error {
 	at := volume
-	for _, name := range strings.Split(d.folder, "/") {
+	for name := range strings.SplitSeq(d.folder, "/") {
 		f := n.File(at, "", false)
 		err := lab.MakeFolder(ctx, f, name)
 		f.Close()

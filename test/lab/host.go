@@ -57,7 +57,7 @@ func removeNamespace(ns string) error {
 	if err != nil {
 		return fmt.Errorf("list the processes in namespace %s: %w", ns, err)
 	}
-	for _, field := range strings.Fields(string(out)) {
+	for field := range strings.FieldsSeq(string(out)) {
 		// This process is listed while its main thread is in inNamespace.
 		if pid, err := strconv.Atoi(field); err == nil && pid > 1 && pid != os.Getpid() {
 			_ = unix.Kill(pid, unix.SIGKILL) // fails when it has just ended

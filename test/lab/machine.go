@@ -375,8 +375,8 @@ func removeControlGroup(name string) {
 			}
 			return nil
 		})
-		for i := len(groups) - 1; i >= 0; i-- { // those inside first
-			_ = os.Remove(groups[i])
+		for _, group := range slices.Backward(groups) { // those inside first
+			_ = os.Remove(group)
 		}
 		return
 	}

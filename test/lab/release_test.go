@@ -200,7 +200,7 @@ func record(t *testing.T, name, binary string) {
 	var res nfs3.LinkRes
 	u.must(c.Call(ctx, nfs.NFSProcedureLink, &nfs3.LinkArgs{FH: disk, To: nfs3.NameArgs{FH: root, Name: "second name"}}, &res))
 	var made nfs3.CreateRes
-	u.must(c.Call(ctx, nfs.NFSProcedureSymlink, &nfs3.SymlinkArgs{NameArgs: nfs3.NameArgs{FH: root, Name: "link"}, Target: "images/none"}, &made))
+	u.must(c.Call(ctx, nfs.NFSProcedureSymlink, &nfs3.SymlinkArgs{FH: root, Name: "link", Target: "images/none"}, &made))
 	for i := range 40 {
 		file(root, fmt.Sprintf("small%02d", i), uint64(i))
 	}

@@ -24,7 +24,6 @@ import (
 	"trinas/agent/internal/cli/imagecmd"
 	"trinas/agent/internal/cli/monitorcmd"
 	"trinas/agent/internal/term"
-	"trinas/agent/journal"
 	"trinas/replica"
 )
 
@@ -152,8 +151,8 @@ func TestCommand_Forged(t *testing.T) {
 		var answer any = struct{}{}
 		switch r.URL.Path {
 		case "/v1/events":
-			answer = control.Events{Missing: []control.MissingNode{}, Events: []control.Event{{Nodes: []string{"n1"}, IDs: []string{"1"}, Entry: journal.Entry{
-				Time: time.Unix(1e9, 0), Text: "a node could not join", Details: map[string]string{"cause": "this node runs trinas " + forged}}}}}
+			answer = control.Events{Missing: []control.MissingNode{}, Events: []control.Event{{Nodes: []string{"n1"}, IDs: []string{"1"},
+				Time: time.Unix(1e9, 0), Text: "a node could not join", Details: map[string]string{"cause": "this node runs trinas " + forged}}}}
 		case "/v1/volumes/vms/images":
 			_, _ = io.WriteString(w, `[{"path":"images/100//a%FF.raw"}]`)
 			return

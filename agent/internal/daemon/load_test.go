@@ -30,7 +30,7 @@ func writeImage(t *testing.T, addr string) {
 	}
 	for _, name := range []string{"images", "100"} {
 		var res nfs3.CreateRes // whether it is there already, the next line tells
-		args := nfs3.MkDirArgs{NameArgs: nfs3.NameArgs{FH: dir, Name: name}}
+		args := nfs3.MkDirArgs{FH: dir, Name: name}
 		if err := nfs.Call(ctx, gonfs.NFSProcedureMkDir, &args, &res); err != nil {
 			t.Fatal(err)
 		}

@@ -32,7 +32,7 @@ func (s *Service) Import(ctx context.Context, v replica.Service, req control.Imp
 	if err != nil {
 		return control.Copied{}, err
 	}
-	r := &recorder{progress: progress{Path: text.Name(file), Temp: t.name}, records: s.recordsOf(v)}
+	r := &recorder{Path: text.Name(file), Temp: t.name, records: s.recordsOf(v)}
 	defer func() { s.endImport(ctx, v, t, r, err) }()
 	var attr volume.Attr
 	if req.Resume != "" {

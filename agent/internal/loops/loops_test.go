@@ -28,7 +28,7 @@ type testHost struct {
 }
 
 func newTestHost(t *testing.T) *testHost {
-	h := &testHost{Host: Host{Root: t.TempDir(), Addresses: []string{"127.0.0.1:2049"}}, t: t, node: 1, index: 1}
+	h := &testHost{Root: t.TempDir(), Addresses: []string{"127.0.0.1:2049"}, t: t, node: 1, index: 1}
 	h.put("proc/self/mounts", "/dev/sda1 / ext4 rw 0 0\n127.0.0.1:/vms /mnt/my\\040vms nfs wsize=524288,port=2049 0 0\n"+
 		"127.0.0.1:/bulk /mnt/bulk nfs port=2049 0 0\n192.0.2.9:/vms /mnt/nas nfs wsize=65536 0 0")
 	fsys := disk.NewMem(1).FS()

@@ -195,8 +195,8 @@ func (p *puller) withMoved(ctx context.Context, offered []listedGuest) ([]listed
 	}
 	for _, id := range existing {
 		if identity, asked := missing[id]; asked {
-			offered = append(offered, listedGuest{offeredGuest: offeredGuest{Guest: id, Name: identity.Name,
-				Unprotected: "its disks have left the mirrored volume, or are excluded: move them back, or mirror their new volume"}})
+			offered = append(offered, listedGuest{Guest: id, Name: identity.Name,
+				Unprotected: "its disks have left the mirrored volume, or are excluded: move them back, or mirror their new volume"})
 		}
 	}
 	return offered, nil

@@ -158,7 +158,7 @@ func (p *puller) wakeUp() {
 // guest needs mu.
 func (p *puller) guest(id string) *guestState {
 	if p.guests[id] == nil {
-		p.guests[id] = &guestState{knownGuest: knownGuest{offeredGuest: offeredGuest{Guest: id}, Removed: true},
+		p.guests[id] = &guestState{Guest: id, Removed: true,
 			files: map[volume.FileID]diskRef{}, handovers: map[int64]int{}}
 	}
 	return p.guests[id]

@@ -187,7 +187,7 @@ func (s *site) offer(req control.OfferRequest) control.Offered {
 }
 
 func addRequest(o control.Offered, name, keep string) control.AddMirrorRequest {
-	return control.AddMirrorRequest{Token: o.Token, Name: name, MirrorChange: control.MirrorChange{Addresses: o.Addresses, Keep: &keep}}
+	return control.AddMirrorRequest{Token: o.Token, Name: name, Addresses: o.Addresses, Keep: &keep}
 }
 
 // mirror has the site mirror another one.

@@ -132,7 +132,7 @@ func (s *source) listGuests(ctx context.Context, _ nothing) ([]listedGuest, erro
 	away, err := s.marked(ctx, awayDir)
 	list := []listedGuest{}
 	for id, g := range guests {
-		each := listedGuest{offeredGuest: offeredGuest{Guest: id, Away: away[id], LeftOut: clip(strings.Join(g.LeftOut, ", "))}}
+		each := listedGuest{Guest: id, Away: away[id], LeftOut: clip(strings.Join(g.LeftOut, ", "))}
 		if !g.Changing() {
 			each.Unprotected, each.Identity = clip(g.Unprotected), new(g.IdentityIn(s.ID))
 		}

@@ -305,7 +305,7 @@ func (t *transfer) state() guestState {
 // it probably has. It reads the copies after it has heard of the holds, so a former primary cannot
 // release its successor's base.
 func (t *transfer) releaseOthers(ctx context.Context, holds []string) error {
-	for try := 0; try < 2; try++ {
+	for try := range 2 {
 		copies, err := t.points(ctx, volume.CopyPrefix, t.guest)
 		if err != nil {
 			return err

@@ -295,7 +295,7 @@ func TestDisksWithoutOverlay(t *testing.T) {
 		t.Error("disks that nobody expects make the mount incomplete")
 	}
 	listAbsent([]control.AbsentDisk{{Key: "scsi2", Source: "local:c"}}, &got)
-	point := heldPoint{FoundPoint: control.FoundPoint{Disks: []control.PointDisk{{Key: "efidisk0"}, {Backing: true}}}}
+	point := heldPoint{Disks: []control.PointDisk{{Key: "efidisk0"}, {Backing: true}}}
 	if names, err := point.overlays(t.Context(), t.TempDir(), &got); err != nil || len(names) > 0 || got.complete() {
 		t.Errorf("overlays %q, complete is %v, and the error %v", names, got.complete(), err)
 	}

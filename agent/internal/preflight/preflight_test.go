@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"trinas/agent/config"
 	"trinas/agent/internal/grant"
@@ -147,8 +146,7 @@ func TestWatcher(t *testing.T) {
 		go w.Run(t.Context(), "n1", Subject{Load: func() (config.Config, error) { return config.Default(), <-results }}, ConfigOnly)
 		for _, err := range []error{errors.New("unknown key"), nil} {
 			results <- err
-			time.Sleep(watchInterval)
-			synctest.Wait()
+			synctest.Sleep(watchInterval)
 			health := replica.ClusterHealth{}
 			for _, p := range w.Problems() {
 				health.Muted = append(health.Muted, replica.MutedProblem{Problem: p})

@@ -79,7 +79,7 @@ func (s *survey) readLVM(ctx context.Context) error {
 
 func (s *survey) newGroup(pv physicalVolume) candidate {
 	shared, isStorage := s.use.VolumeGroups[pv.Group]
-	c := candidate{Source: Source{Name: pv.Group, Kind: kindGroup, FreeBytes: pv.FreeBytes}, isOwn: isStorage, isShared: shared || pv.Shared != ""}
+	c := candidate{Name: pv.Group, Kind: kindGroup, FreeBytes: pv.FreeBytes, isOwn: isStorage, isShared: shared || pv.Shared != ""}
 	if strings.HasPrefix(pv.Group, "ceph-") {
 		c.Unusable = "it belongs to Ceph"
 	}

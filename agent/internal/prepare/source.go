@@ -79,7 +79,7 @@ func (h Host) sources(ctx context.Context) (all []Source, _ error) {
 // deviceSource returns a device as a source. content is why it must not be formatted even if it is usable.
 func (s *survey) deviceSource(ctx context.Context, d *device) (_ Source, content error) {
 	c := candidate{members: []*device{d}, isBlank: true,
-		Source: Source{Name: d.Path, Kind: kindDevice, FreeBytes: d.Bytes, Model: strings.Join(strings.Fields(d.Model+" "+d.Serial), " ")}}
+		Name: d.Path, Kind: kindDevice, FreeBytes: d.Bytes, Model: strings.Join(strings.Fields(d.Model+" "+d.Serial), " ")}
 	if s.judge(c).Unusable == "" { // nobody else's disk is read
 		content = s.checkFormattable(ctx, d)
 		c.isBlank = content != nil || isBlank(d)

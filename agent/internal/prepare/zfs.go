@@ -30,7 +30,7 @@ func (s *survey) readZFS(ctx context.Context) error {
 		return nil
 	}
 	for line := range strings.Lines(string(out)) {
-		c := candidate{Source: Source{Name: strings.TrimSpace(line[strings.LastIndex(line, "\t")+1:]), Kind: kindZFS}}
+		c := candidate{Name: strings.TrimSpace(line[strings.LastIndex(line, "\t")+1:]), Kind: kindZFS}
 		if _, err := fmt.Sscan(line, &c.FreeBytes, &c.usedBytes); err != nil {
 			return fmt.Errorf("read the output of zfs list: %w", err)
 		}

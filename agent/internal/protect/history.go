@@ -77,8 +77,8 @@ func (h *history) read(ctx context.Context, v store.Volume, found map[string]*po
 	}
 	h.order[v.ID] = map[string]int{}
 	for i, each := range all {
-		s := store.Snapshot{In: v, NamedSnapshot: volume.NamedSnapshot{SnapshotRef: volume.SnapshotRef{File: each.File, Gen: each.Gen, Name: each.Name},
-			Path: []byte(each.Path), Removed: each.Removed, Created: each.Created.UnixNano(), UsedBytes: each.UsedBytes, WrittenBytes: each.WrittenBytes}}
+		s := store.Snapshot{In: v, File: each.File, Gen: each.Gen, Name: each.Name,
+			Path: []byte(each.Path), Removed: each.Removed, Created: each.Created.UnixNano(), UsedBytes: each.UsedBytes, WrittenBytes: each.WrittenBytes}
 		h.order[v.ID][s.Name] = i
 		if found[s.Name] == nil {
 			if p, ok := parsePoint(s.Name); ok {

@@ -101,7 +101,7 @@ func (v guestVolume) holdersOf(ctx context.Context, h history, id string, presen
 	for _, p := range h.pointsAt(v.ID, id) {
 		at := slices.IndexFunc(all, func(other holder) bool { return other.tag == p.tag })
 		if at < 0 {
-			at, all = len(all), append(all, holder{Guest: Guest{ID: id}, former: true, tag: p.tag})
+			at, all = len(all), append(all, holder{ID: id, former: true, tag: p.tag})
 		}
 		all[at].points = append(all[at].points, p)
 	}

@@ -63,7 +63,7 @@ func parsePoint(id string) (p point, ok bool) {
 		return p, false
 	}
 	parts, _ := strconv.Atoi(m[3])
-	return point{Point: control.Point{ID: id, Undo: m[4] == replica.UndoSuffix, Manual: m[4] == replica.ManualSuffix},
+	return point{ID: id, Undo: m[4] == replica.UndoSuffix, Manual: m[4] == replica.ManualSuffix,
 		guest: m[1], tag: m[2], parts: max(parts, 1), isComposite: parts > 0}, true
 }
 
@@ -151,7 +151,7 @@ func (v guestVolume) tryPoint(ctx context.Context, g Guest, tag, kind string) (p
 		}
 	}
 	for _, d := range g.protected() {
-		p.add(store.Snapshot{In: v.volumeOf(d), NamedSnapshot: volume.NamedSnapshot{SnapshotRef: volume.SnapshotRef{File: d.File, Gen: d.Gen, Name: p.ID}}})
+		p.add(store.Snapshot{In: v.volumeOf(d), File: d.File, Gen: d.Gen, Name: p.ID})
 	}
 	return p, nil
 }

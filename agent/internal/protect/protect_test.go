@@ -215,8 +215,8 @@ func TestPoints_Expire(t *testing.T) {
 	t.Parallel()
 	var g holder
 	for i := range 3 {
-		removed := store.Snapshot{NamedSnapshot: volume.NamedSnapshot{Removed: true}}
-		g.points = append(g.points, point{Point: control.Point{ID: strconv.Itoa(i), Undo: i == 1}, disks: []store.Snapshot{removed}})
+		removed := store.Snapshot{Removed: true}
+		g.points = append(g.points, point{ID: strconv.Itoa(i), Undo: i == 1, disks: []store.Snapshot{removed}})
 	}
 	s, _ := parseSchedule("last=2,daily=7", 0)
 	for _, c := range []struct {

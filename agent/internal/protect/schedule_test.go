@@ -91,7 +91,7 @@ func TestFindSurge(t *testing.T) {
 	points := func(writtenGiB ...uint64) (list []point) {
 		for i, w := range writtenGiB {
 			at := time.Now().Add(time.Duration(i-len(writtenGiB)) * time.Hour)
-			list = append(list, point{Point: control.Point{Time: at, DataBytes: 20 << 30, WrittenBytes: w << 30}})
+			list = append(list, point{Time: at, DataBytes: 20 << 30, WrittenBytes: w << 30})
 		}
 		return list
 	}

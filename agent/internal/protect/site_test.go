@@ -129,7 +129,7 @@ func (s *site) writeProxmox(name, text string) {
 // do repeats an operation through all nodes until it is answered.
 func (s *site) do(op volume.Op) volume.Result {
 	op.ID = volume.RequestID{Client: 1, XID: s.xid.Add(1)}
-	for node := uint64(0); node < 100; node++ {
+	for node := range uint64(100) {
 		if res, err := s.Do(node%3+1, s.vol, op, 5*time.Second); err == nil {
 			return res
 		}

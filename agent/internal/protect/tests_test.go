@@ -66,7 +66,7 @@ func TestRestoreTests_Health(t *testing.T) {
 // Goal: the failure of an earlier guest with the same number does not hide that this one is untested.
 func TestStoredTest_ReusedNumber(t *testing.T) {
 	const point = "point=100-20261229T103217Z-3887efb1"
-	earlier := storedTest{Test: control.Test{Result: control.TestFailed, Point: point}}
+	earlier := storedTest{Result: control.TestFailed, Point: point}
 	untested := control.Test{Result: control.TestUntested, Point: point + "0a1b"}
 	if got := earlier.with(untested); got != (storedTest{Untested: untested}) {
 		t.Errorf("the record is %+v", got)

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"trinas/agent/config"
-	"trinas/agent/control"
 	"trinas/agent/internal/filesystem"
 	"trinas/replica"
 )
@@ -83,7 +82,7 @@ func TestPlan_DataDir(t *testing.T) {
 			tt.adjust(&h)
 		}
 		fill := strings.NewReplacer("TOP", top).Replace
-		got := outcome(t, h, Request{SetupOptions: control.SetupOptions{DataDir: fill(tt.flag)}, Witness: tt.witness,
+		got := outcome(t, h, Request{DataDir: fill(tt.flag), Witness: tt.witness,
 			Inherited: replica.JoinSettings{DataDir: fill(tt.inherited), OwnDisk: !tt.memberOnRoot}})
 		if !strings.Contains(got, fill(tt.want)) {
 			t.Errorf("%s: %s\nwant %q", tt.what, got, tt.want)
@@ -117,7 +116,7 @@ func TestPlan_Network(t *testing.T) {
 		h, _ := testHost(t)
 		h.Config.Peer = tt.peer
 		h.Config.Peer.Listen = "0.0.0.0:7370"
-		got := outcome(t, h, Request{SetupOptions: control.SetupOptions{Network: tt.flag}, Witness: tt.witness,
+		got := outcome(t, h, Request{Network: tt.flag, Witness: tt.witness,
 			Inherited: replica.JoinSettings{Subnet: tt.inherited}})
 		if !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %s", tt, got)

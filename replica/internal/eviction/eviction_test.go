@@ -25,10 +25,10 @@ func TestGuard(t *testing.T) {
 		peerMajority int64
 		evicted      bool
 	}{
-		"removed":                          {farewell{Removal: cluster.Removal{ID: 1}}, declaredLost + 1, true},
-		"another node was removed":         {farewell{Removal: cluster.Removal{ID: 3}}, 0, false},
-		"declared lost":                    {farewell{Removal: cluster.Removal{ID: 1, Lost: true}, Fork: declaredLost}, declaredLost - 1, true},
-		"declared lost, but in a majority": {farewell{Removal: cluster.Removal{ID: 1, Lost: true}, Fork: declaredLost}, declaredLost + 1, false},
+		"removed":                          {farewell{ID: 1}, declaredLost + 1, true},
+		"another node was removed":         {farewell{ID: 3}, 0, false},
+		"declared lost":                    {farewell{ID: 1, Lost: true, Fork: declaredLost}, declaredLost - 1, true},
+		"declared lost, but in a majority": {farewell{ID: 1, Lost: true, Fork: declaredLost}, declaredLost + 1, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			parttest.Run(t, parttest.Members(3), func(t *testing.T, n *parttest.Node) {

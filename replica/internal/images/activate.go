@@ -181,7 +181,7 @@ func (im *Service) State(ctx context.Context, volumeName, path string) (ImageSta
 		return !im.Peers.MayHaveStopped(uint64(id))
 	})
 	return ImageState{
-		Image:  Image{Path: f.Path, Writers: im.Cluster.WriterNames(writers), Barred: im.Cluster.WriterNames(barred)},
+		Path: f.Path, Writers: im.Cluster.WriterNames(writers), Barred: im.Cluster.WriterNames(barred),
 		Volume: v, File: f.File, Silent: im.Cluster.WriterNames(silent), Stale: !known,
 	}, nil
 }

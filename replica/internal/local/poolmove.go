@@ -117,7 +117,7 @@ func (sv *Supervisor) listMoves() map[volume.ID]*poolMove {
 	moves := map[volume.ID]*poolMove{}
 	for _, g := range sv.Replicas.List() {
 		if to := sv.destinationOf(g); to != "" {
-			moves[volume.ID(g.ID)] = &poolMove{PoolMove: status.PoolMove{To: to, Waits: "another volume moves first"}}
+			moves[volume.ID(g.ID)] = &poolMove{To: to, Waits: "another volume moves first"}
 		}
 	}
 	sv.mu.Lock()

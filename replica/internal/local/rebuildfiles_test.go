@@ -24,7 +24,7 @@ func TestRemoveRebuild_CutShort(t *testing.T) {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
 	cuts := 0
-	for seed := uint64(0); seed < 20; seed++ {
+	for seed := range uint64(20) {
 		for k := 1; ; k++ {
 			mem := disk.NewMem(seed)
 			sv := New(Config{Env: &env.Env{Disk: mem.FS()}})

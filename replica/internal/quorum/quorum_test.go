@@ -49,7 +49,7 @@ func TestSpare(t *testing.T) {
 	} {
 		v := Voters{Incoming: ids(c.incoming), Outgoing: ids(c.outgoing)}
 		var broken []BrokenLink
-		for _, pair := range strings.Fields(c.broken) {
+		for pair := range strings.FieldsSeq(c.broken) {
 			broken = append(broken, BrokenLink(ids(pair)))
 		}
 		if got := v.Spare(ids(c.up), broken); got != c.want {

@@ -39,8 +39,8 @@ func TestPlan(t *testing.T) {
 				if c.prepare != nil {
 					c.prepare(n.Net.Reports)
 				}
-				rc := &Recovery{Config: Config{Env: n.Env, Cluster: n.Cluster, Peers: n.Peers, Replicas: &local.Table{}, Net: n.Net,
-					LastQuorum: lastquorum.Open(n.Env, n.Cluster, time.Second), ClusterLogEnd: func() (uint64, uint64) { return 1, 100 }}}
+				rc := &Recovery{Env: n.Env, Cluster: n.Cluster, Peers: n.Peers, Replicas: &local.Table{}, Net: n.Net,
+					LastQuorum: lastquorum.Open(n.Env, n.Cluster, time.Second), ClusterLogEnd: func() (uint64, uint64) { return 1, 100 }}
 				plan, err := rc.Survive(t.Context(), strings.Fields(c.without), nil, false)
 				parttest.WantError(t, err, c.refusal)
 				want := []Outcome{{Volume: "a", Fate: Unhurt}, {Volume: "b", Fate: Elsewhere, Nodes: []string{"n2"}},

@@ -57,7 +57,7 @@ func run() error {
 	}
 	var uncached time.Duration
 	opt := &fs.Options{EntryTimeout: &uncached, AttrTimeout: &uncached, NegativeTimeout: &uncached,
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, AllowOther: true, FsName: mountPoint, Name: "pmxcfs"}}
+		DirectMountStrict: true, AllowOther: true, FsName: mountPoint, Name: "pmxcfs"}
 	files := &files{RawFileSystem: fs.NewNodeFS(root, opt)}
 	server, err := fuse.NewServer(files, mountPoint, &opt.MountOptions)
 	if err != nil {

@@ -27,7 +27,7 @@ type raw struct {
 func (r raw) createGuarded(folder string) error {
 	return r.with(folder, func(ctx context.Context, c *nfs3.Client, dir []byte) error {
 		var res nfs3.CreateRes
-		args := nfs3.CreateArgs{NameArgs: nfs3.NameArgs{FH: dir, Name: "new"}, How: nfs3.Guarded}
+		args := nfs3.CreateArgs{FH: dir, Name: "new", How: nfs3.Guarded}
 		err := c.Call(ctx, nfs.NFSProcedureCreate, &args, &res)
 		return errors.Join(err, statusError(res.Status))
 	})
@@ -66,7 +66,7 @@ func (r raw) with(folder string, f func(ctx context.Context, c *nfs3.Client, dir
 	c := nfs3.NewClient(rpc.NewClient(line), rpc.Cred{Flavor: rpc.AuthSys, Machine: []byte("guest")})
 	defer c.Close()
 	dir, err := c.Mnt(ctx, "/"+r.volume)
-	for _, name := range strings.Split(path.Clean(folder), "/") {
+	for name := range strings.SplitSeq(path.Clean(folder), "/") {
 		if err == nil {
 			dir, _, err = c.Lookup(ctx, dir, name)
 		}

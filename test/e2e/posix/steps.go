@@ -74,7 +74,7 @@ func matches(got, want string) bool {
 		return got == want || got == "" && want == `""`
 	}
 	have := strings.Fields(got)
-	for _, attr := range strings.Fields(want) {
+	for attr := range strings.FieldsSeq(want) {
 		if !slices.Contains(have, attr) {
 			return false
 		}

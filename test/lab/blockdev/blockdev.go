@@ -69,7 +69,7 @@ func Open(ctx context.Context, dir string, sizeBytes int64) (*Device, error) {
 	d := &Device{dir: dir, image: image, sizeBytes: sizeBytes, flushed: map[int64][]byte{}, unreadable: map[int64]bool{}}
 	var server *fuse.Server
 	if err = errors.Join(image.Truncate(sizeBytes), os.Mkdir(dir, 0o700)); err == nil {
-		server, err = fs.Mount(dir, &d.root, &fs.Options{MountOptions: fuse.MountOptions{DirectMountStrict: true, Name: "blockdev", MaxWrite: 1 << 20, DisableSplice: true}})
+		server, err = fs.Mount(dir, &d.root, &fs.Options{DirectMountStrict: true, Name: "blockdev", MaxWrite: 1 << 20, DisableSplice: true})
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("serve a device at %s: %w", dir, err), image.Close())

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fs"
-	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"trinas/agent/mounts"
@@ -57,9 +56,7 @@ func Mount(dir string, seed uint64, sizeBytes int64) (*Disk, error) {
 	var uncached time.Duration
 	_, err := fs.Mount(dir, &node{disk: d}, &fs.Options{
 		EntryTimeout: &uncached, AttrTimeout: &uncached, NegativeTimeout: &uncached,
-		MountOptions: fuse.MountOptions{
-			DirectMountStrict: true, FsName: fmt.Sprint(fsName, os.Getpid()), Name: "powerdisk", MaxWrite: maxWriteBytes,
-		},
+		DirectMountStrict: true, FsName: fmt.Sprint(fsName, os.Getpid()), Name: "powerdisk", MaxWrite: maxWriteBytes,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mount a disk at %s: %w", dir, err)

@@ -92,7 +92,7 @@ func runNumber() (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	for _, word := range strings.Fields(string(b)) {
+	for word := range strings.FieldsSeq(string(b)) {
 		if number, ok := strings.CutPrefix(word, "run="); ok {
 			return strconv.ParseUint(number, 10, 64)
 		}

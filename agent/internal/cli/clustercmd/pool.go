@@ -57,7 +57,7 @@ A node that has a pool cannot be downgraded to release 0.4.0.`,
 			if dir.Path, err = base.AbsoluteDir("the directory", args[1]); err != nil {
 				return err
 			}
-			pool := addedPool{change: change{Changed: ownPools(cmd.Context(), c.Client())[args[0]].Path != dir.Path}}
+			pool := addedPool{Changed: ownPools(cmd.Context(), c.Client())[args[0]].Path != dir.Path}
 			if pool.Pool, err = c.OfferPoolDir(cmd.Context(), args[0], dir, c.Client().AddPool); err != nil {
 				return err
 			}

@@ -18,9 +18,8 @@ func TestReportCopy_Unchecked(t *testing.T) {
 	if err := f.reportCopy(cp, 0); err != nil || !strings.Contains(warnings.String(), "KiB of the copy had no checksums") {
 		t.Errorf("without damage: %v, and the warnings are %q", err, &warnings)
 	}
-	cp.Doubtful = []rescue.DoubtfulFile{{Path: "disk.raw", Doubts: rescue.Doubts{
-		Unverified: rescue.Ranges{{Offset: 0, Length: 4096}}, Unchecked: rescue.Ranges{{Offset: 8192, Length: 4096}},
-	}}}
+	cp.Doubtful = []rescue.DoubtfulFile{{Path: "disk.raw",
+		Unverified: rescue.Ranges{{Offset: 0, Length: 4096}}, Unchecked: rescue.Ranges{{Offset: 8192, Length: 4096}}}}
 	if err := f.reportCopy(cp, 0); err == nil || !strings.Contains(warnings.String(), "disk.raw: bytes 8192-12287 may be wrong too") {
 		t.Errorf("with damage: %v, and the warnings are %q", err, &warnings)
 	}

@@ -9,7 +9,6 @@ import (
 	"trinas/agent/control"
 	"trinas/agent/internal/cli/base"
 	"trinas/agent/internal/term"
-	"trinas/agent/journal"
 )
 
 // Goal: --follow shows each event once, also when another node tells it later, or its entry comes late.
@@ -17,7 +16,7 @@ func TestEvents_Follow(t *testing.T) {
 	var out bytes.Buffer
 	c := &Commands{&base.Env{Out: term.NewScreen(&out)}}
 	event := func(text string, ids ...string) control.Event {
-		return control.Event{Entry: journal.Entry{Time: time.Unix(1000, 0), Text: text}, IDs: ids}
+		return control.Event{Time: time.Unix(1000, 0), Text: text, IDs: ids}
 	}
 	shown := map[string]time.Time{}
 	for _, look := range [][]control.Event{
@@ -55,9 +54,9 @@ func TestEvents_Since(t *testing.T) {
 func TestEvents_Text(t *testing.T) {
 	at := time.Unix(1000, 0)
 	merged := []control.Event{
-		{Nodes: []string{"n2", "n1"}, Entry: journal.Entry{Time: at, Event: "primary", Level: "info", Text: "text",
-			Took: 300 * time.Millisecond, Details: map[string]string{"primary": "n2", "term": "5"}}},
-		{Nodes: []string{"n2"}, Entry: journal.Entry{Time: at, Event: "peer-down", Level: "info", Text: "text", Peer: "n3"}},
+		{Nodes: []string{"n2", "n1"}, Time: at, Event: "primary", Level: "info", Text: "text",
+			Took: 300 * time.Millisecond, Details: map[string]string{"primary": "n2", "term": "5"}},
+		{Nodes: []string{"n2"}, Time: at, Event: "peer-down", Level: "info", Text: "text", Peer: "n3"},
 	}
 	if text := EventsText(merged); !strings.Contains(text, "n2,n1  info  primary    Node n2 became the primary of the cluster state after 300ms") || !strings.Contains(text, "The connection to n3 was lost.") {
 		t.Errorf("text:\n%s", text)

@@ -27,10 +27,10 @@ import (
 func fixedTop() control.Top {
 	top := control.Top{IntervalSec: 3,
 		Guests: []control.TopGuest{
-			{VMID: 103, Name: "mail", Node: "n2", IO: load.IO{WaitingRequests: 16, OldestWaitSec: 75.2}},
-			{VMID: 101, Name: "web\x1b[2J", Node: "n2", IO: load.IO{ReadsPerSec: 900, ReadBytesPerSec: 900 << 12, ReadMs: 0.2}},
-			{VMID: 100, Name: "db", Node: "n1", IO: load.IO{ReadsPerSec: 0.3, ReadBytesPerSec: 1228, ReadMs: 1, WritesPerSec: 400, WriteBytesPerSec: 400 << 13, WriteMs: 31}},
-			{Node: "n1", IO: load.IO{WritesPerSec: 50, WriteBytesPerSec: 50 << 20, WriteMs: 9}},
+			{VMID: 103, Name: "mail", Node: "n2", WaitingRequests: 16, OldestWaitSec: 75.2},
+			{VMID: 101, Name: "web\x1b[2J", Node: "n2", ReadsPerSec: 900, ReadBytesPerSec: 900 << 12, ReadMs: 0.2},
+			{VMID: 100, Name: "db", Node: "n1", ReadsPerSec: 0.3, ReadBytesPerSec: 1228, ReadMs: 1, WritesPerSec: 400, WriteBytesPerSec: 400 << 13, WriteMs: 31},
+			{Node: "n1", WritesPerSec: 50, WriteBytesPerSec: 50 << 20, WriteMs: 9},
 		},
 		Incomplete: []control.TopNode{{Node: "n3", Reason: "n3 is unreachable: its guests are missing"}},
 		Waits:      []replica.Wait{{Node: "n2", Volume: "slow", Reason: "it has no primary"}},

@@ -27,7 +27,7 @@ func TestCopiesText(t *testing.T) {
 }
 
 func TestTakeoverText_CopyFromTheFuture(t *testing.T) {
-	g := takeover.Guest{Restored: control.Restored{Time: time.Now().Add(24 * time.Hour)}, AsOf: time.Now().Add(-time.Hour)}
+	g := takeover.Guest{Time: time.Now().Add(24 * time.Hour), AsOf: time.Now().Add(-time.Hour)}
 	if got := takeoverText(takeover.Result{Guests: []takeover.Guest{g}}, "is"); !strings.Contains(got, base.TimeText(g.AsOf)) {
 		t.Errorf("the takeover says %q, want the time %s", got, base.TimeText(g.AsOf))
 	}

@@ -21,9 +21,9 @@ import (
 
 // Goal: a partial mount says so, and lists what it lacks. A guest's text cannot add a line.
 func TestMountedPointText(t *testing.T) {
-	m := points.Mounted{Dir: "/mnt", Contents: points.Contents{
+	m := points.Mounted{Dir: "/mnt",
 		FileSystems: []points.FileSystem{{Name: "vg-old", Type: "xfs", Note: "LVM snapshot of vg-root"}, {Name: "scsi1", Error: "two\nlines"}},
-		Others:      []points.OtherDevice{{Name: "vg-swap", Type: "swap", Note: "swap space"}}}}
+		Others:      []points.OtherDevice{{Name: "vg-swap", Type: "swap", Note: "swap space"}}}
 	first, rest, _ := strings.Cut(mountedPointText(m), "\n")
 	want := `DIRECTORY    TYPE
 /mnt/vg-old  xfs   LVM snapshot of vg-root

@@ -176,7 +176,7 @@ func (b *badDisks) deleteSnapshot(name string) {
 
 func (b *badDisks) awaitMerge() {
 	b.t.Helper()
-	b.wait("the merge", func() bool { return b.status(1).Volumes[0].Merges == nil })
+	b.wait("the merge", func() bool { return mergesAreDone(b.status(1).Volumes[0]) })
 }
 
 // replaceDisk gives node 2 an empty disk, and waits for its resync.

@@ -13,6 +13,10 @@ import (
 	"trinas/test/need"
 )
 
+// mergesAreDone needs the primary's report, which alone sets Verify. Without that report, as during a handover,
+// a status shows no backlog either.
+func mergesAreDone(v replica.VolumeStatus) bool { return v.Verify != nil && v.Merges == nil }
+
 // Goal: merges finish under a guest that writes as fast as it can, and hold up no other image's merge.
 // The status shows the backlog until then. Method: after a snapshot of three images, one is
 // overwritten once, one gets a second snapshot, and one is written to all the time, in more extents
@@ -64,7 +68,7 @@ func TestMerge_UnderWritingGuest(t *testing.T) {
 		if m := c.status(1).Volumes[0].Merges; m == nil || m.Layers != 3 || m.Bytes != (extents+140)*blockBytes {
 			t.Errorf("the backlog is %+v", m)
 		}
-		for end := time.Now().Add(90 * time.Second); c.status(1).Volumes[0].Merges != nil; time.Sleep(time.Second) {
+		for end := time.Now().Add(90 * time.Second); !mergesAreDone(c.status(1).Volumes[0]); time.Sleep(time.Second) {
 			if time.Now().After(end) {
 				t.Fatalf("the merges do not end: %+v", c.status(1).Volumes[0].Merges)
 			}
@@ -100,7 +104,7 @@ func TestMerge_LogAll(t *testing.T) {
 				time.Sleep(time.Second)
 				before := r.Node(2).Known().Log.Bytes
 				r.must(r.Node(1).DeleteSnapshot(t.Context(), "v", "deleted", files))
-				r.wait("the merge", func() bool { return r.status(1).Volumes[0].Merges == nil })
+				r.wait("the merge", func() bool { return mergesAreDone(r.status(1).Volumes[0]) })
 				if grown := r.Node(2).Known().Log.Bytes - before; grown > 4*mib != (node != 0) { // it grows by whole segments
 					t.Errorf("the log has grown by %d KiB", grown>>10)
 				}

@@ -193,8 +193,8 @@ func (m *mixed) divergeBusyBlock(id uint64) {
 	m.awaitReplicas()
 	stopGuest := m.c.keepWriting(m.vol, f, mib/blockBytes+1, 10*time.Millisecond)
 	defer stopGuest()
-	if deleteSnapshot(); merges {
-		m.await(time.Minute, func() bool { return m.c.status(1).Volumes[0].Merges == nil })
+	if deleteSnapshot(); merges { // it could move the block past the verification
+		m.await(time.Minute, func() bool { return mergesAreDone(m.c.status(1).Volumes[0]) })
 	}
 	m.c.wait("the repair of a busy extent", func() bool { // a quota can refuse the copy of the replaced bytes
 		st := m.verify(1, true)

@@ -104,10 +104,11 @@ func (m *mixed) awaitMerges() {
 	m.t.Helper()
 	mayWait := len(m.serving()) < int(m.dataNodes) && slices.ContainsFunc(m.lasting.spoilt, m.mayBeLost)
 	m.awaitProgress("merges are unfinished", func() string {
-		if backlog := m.volumeStatus().Merges; backlog != nil && !(mayWait && backlog.Waiting != "") {
-			return fmt.Sprintf("%+v", *backlog)
+		v := m.volumeStatus()
+		if mergesAreDone(v) || mayWait && v.Merges != nil && v.Merges.Waiting != "" {
+			return ""
 		}
-		return ""
+		return fmt.Sprintf("primary %q, backlog %+v", v.Primary, v.Merges)
 	})
 }
 

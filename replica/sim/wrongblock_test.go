@@ -206,7 +206,7 @@ func (r *wrongBlockRun) deleteSnapshot() {
 }
 
 func (r *wrongBlockRun) awaitMerge() {
-	r.wait("the merge", func() bool { return r.status(r.primary).Volumes[0].Merges == nil })
+	r.wait("the merge", func() bool { return mergesAreDone(r.status(r.primary).Volumes[0]) })
 }
 
 // merge then cuts a secondary's power, so that it replays the merge. Only the primary's comparison protects it there.

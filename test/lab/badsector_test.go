@@ -67,8 +67,8 @@ func TestBadSectors_AsAnAdminSeesThem(t *testing.T) {
 	u.says(n1, 2, `"bad_blocks"`, "verify", "vms", "--status", "--json")
 	u.says(n1, 0, "", "image", "delete-snapshot", "vms", "monday", image)
 	u.must(n1.Await(ctx, "the merge", func(ctx context.Context) (bool, error) {
-		st, err := n1.Status(ctx)
-		return err == nil && st.Volumes[0].Merges == nil, err
+		v, err := n1.Volume(ctx, "vms")
+		return mergesAreDone(v), err
 	}))
 	u.says(n1, 2, listed+"\n", "health")
 	exports(1, "--skip-bad-blocks")

@@ -18,6 +18,7 @@ import (
 
 	"trinas/agent/control"
 	"trinas/agent/image"
+	"trinas/replica"
 )
 
 // Goal: imports, exports and benchmarks survive a change of the primary, and leave nothing behind
@@ -160,10 +161,13 @@ func (u *play) awaitExportsMerged() {
 		u.awaitTempFiles(n, 0)
 		u.must(n.Await(u.ctx, "the end of all merges", func(ctx context.Context) (bool, error) {
 			v, err := n.Volume(ctx, "v")
-			return v.Merges == nil, err
+			return mergesAreDone(v), err
 		}))
 	}
 }
+
+// mergesAreDone needs the primary's report, which alone sets Verify.
+func mergesAreDone(v replica.VolumeStatus) bool { return v.Verify != nil && v.Merges == nil }
 
 // fillDisks has other files take the volume's space for a while.
 func (u *play) fillDisks(content []byte) {

@@ -100,3 +100,31 @@ func TestHardware_VerifyBusyExtents(t *testing.T) {
 		}
 	})
 }
+
+// Goal: a verification ends although snapshots add layers faster than it reads them, also under a new primary.
+// It still covers the newest file that it began with.
+func TestVerify_EndsBesideSnapshots(t *testing.T) {
+	withSlowVerification(t, 0, func(t *testing.T, c *Cluster, vol volume.ID, f volume.Attr) {
+		newest := c.create(vol, "newest")
+		c.writeSlots(1, vol, newest, 16, 0)
+		time.Sleep(5 * time.Second) // no replay repairs the test's damage
+		c.damage(3, vol, newest, 10, "damage")
+		c.must(c.Node(1).Verify(t.Context(), "v", replica.VerifyRequest{Repair: true}))
+
+		// It begins with 21 MiB, and reads 1 MiB/s. The new layers get 2 MiB/s.
+		for n := 0; c.verifyStatus(vol).Ended == nil; n++ {
+			switch n {
+			case 15:
+				c.Transfer(vol, 2)
+			case 40:
+				t.Fatalf("it has not ended after %d snapshots: %+v", n, c.verifyStatus(vol))
+			}
+			c.must(c.Node(1).TakeSnapshot(t.Context(), "v", fmt.Sprint("s", n), []string{"f"}))
+			c.writeSlots(1, vol, f, 32, n)
+			time.Sleep(time.Second)
+		}
+		if st := c.verifyStatus(vol); len(st.Findings) != 1 || st.Damaged() != 0 || st.Verified == nil || st.UncomparedBytes != 0 {
+			t.Errorf("%+v", st)
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -46,12 +47,17 @@ type PlannedExtent struct {
 
 // PlanScan returns the next extents that have allocated blocks, from one on, ascending. It returns fewer
 // than most only at the end of the volume.
-func (v *Volume) PlanScan(from ExtentAt, most int) (extents []PlannedExtent) {
+func (v *Volume) PlanScan(from ExtentAt, most int) []PlannedExtent {
+	return v.PlanScanUpTo(math.MaxUint64, from, most)
+}
+
+// PlanScanUpTo is like PlanScan, but leaves out the objects that were created after the entry at index.
+func (v *Volume) PlanScanUpTo(index uint64, from ExtentAt, most int) (extents []PlannedExtent) {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	for row := range v.table.rows(from.ID) {
 		x, first := row.ext(), uint32(0)
-		if x == nil {
+		if x == nil || objectIndex(row.id) > index {
 			continue
 		}
 		if row.id == from.ID {

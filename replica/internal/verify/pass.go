@@ -47,6 +47,9 @@ var (
 )
 
 func (vf *Verifier) newPass(g *Replica, v *group.View, from *progress) *pass {
+	if from != nil && from.UpTo == 0 { // it is new, or an older release has led it
+		from.UpTo, _ = g.Volume.Applied()
+	}
 	return &pass{vf: vf, g: g, view: v, progress: from, noted: time.Now(), batchExtents: firstBatchExtents}
 }
 

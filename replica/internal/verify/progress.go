@@ -38,6 +38,10 @@ type progress struct {
 	// Releases up to 0.6.0 drop the following, and Finding.Earlier.
 	EarlierMore  int  `json:"earlier_more,omitempty"`  // see unlisted
 	ComparesBusy bool `json:"compares_busy,omitempty"` // see restartIfOlder
+
+	// UpTo is an index in the log. Objects that later entries create are left to the next verification, because
+	// snapshots can add them faster than they are read. Releases up to 0.7.0 drop it.
+	UpTo uint64 `json:"up_to,omitempty"`
 }
 
 func (p *progress) newer(than *progress) bool {

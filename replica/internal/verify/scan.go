@@ -44,7 +44,7 @@ var errNoScan = errors.New("a replica cannot scan")
 
 // stepData verifies the next extents. more reports that some remain.
 func (p *pass) stepData(ctx context.Context, members []uint64) (more bool, err error) {
-	planned := p.g.Volume.PlanScan(p.position().extent(), p.batchExtents)
+	planned := p.g.Volume.PlanScanUpTo(p.UpTo, p.position().extent(), p.batchExtents)
 	planned = slices.DeleteFunc(planned, func(e volume.PlannedExtent) bool { return !p.Range.has(place{e.ID, e.Offset}) })
 	if len(planned) == 0 {
 		p.Done = p.Total

@@ -25,8 +25,8 @@ Other systems call this a scrub. Each replica reads its blocks from disk, bypass
 and checks them against their checksums. The replicas then compare digests. That finds data that a
 disk has lost, and changes that another program has made in the data directory. Blocks that are not
 allocated are skipped. Data that guests write to meanwhile is compared by its checksums. New files,
-and what guests write after a new snapshot, are left to the next verification. So may be the data
-that the merge of a deleted snapshot moves meanwhile.
+and what guests write after a new snapshot, are left to the next verification. Data that the
+merge of a deleted snapshot moves meanwhile may have to wait for the next one too.
 
 If a replica is unavailable for 10 seconds, the verification continues without it. It returns to
 what that replica has missed if the replica is back in time. Otherwise the result names the node,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"trinas/replica/internal/readback"
@@ -88,12 +89,15 @@ func (v *Volume) awaitIndirectWrites(ctx context.Context) error {
 	return nil
 }
 
-// convertAll scans all extents. A block that fails keeps its checksum, and so fails in every release.
+// convertAll scans all objects that exist when it begins. Later ones get the right kind from the start, and
+// snapshots can add them faster than they are read. A block that fails keeps its checksum, and so fails in
+// every release.
 func (v *Volume) convertAll(ctx context.Context, pace readback.Pace) error {
 	const batch = 256
+	upTo := v.lastIndexOnDisk()
 	for from := (ExtentAt{}); ; {
 		var extents []ExtentAt
-		for _, e := range v.PlanScan(from, batch) {
+		for _, e := range v.PlanScanUpTo(upTo, from, batch) {
 			extents, from = append(extents, e.ExtentAt), ExtentAt{e.ID, e.Offset + ExtentBytes}
 		}
 		var unreadable error
@@ -109,4 +113,17 @@ func (v *Volume) convertAll(ctx context.Context, pace readback.Pace) error {
 			return cmp.Or(err, unreadable)
 		}
 	}
+}
+
+// lastIndexOnDisk returns an index such that no later entry has written to an object yet. An inconsistent
+// replica knows of none: its objects can be ahead of its table.
+func (v *Volume) lastIndexOnDisk() uint64 {
+	v.applyMu.Lock()
+	defer v.applyMu.Unlock()
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	if !v.consistent() {
+		return math.MaxUint64
+	}
+	return v.applied
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"math"
 	"testing"
 	"time"
 
@@ -170,10 +172,36 @@ func TestChecksumKind_Crash(t *testing.T) {
 	}
 }
 
+// Goal: the conversion for a downgrade ends although new objects get data as fast as it reads, and it leaves no
+// XXH3 in any of them. Method: each read is followed by a new file.
+func TestChecksumKind_EndsBesideNewObjects(t *testing.T) {
+	const files = 300 // more than one batch
+	s, created := startScanning(t), 0
+	create := func() {
+		created++
+		s.must(on(s.must(in(rootDir, Create, fmt.Sprint("f", created))), Write).data(0, controlFile(t, 1)))
+	}
+	must(t, s.v.EnableXXH3(t.Context()))
+	for range files {
+		create()
+	}
+	must(t, s.v.DisableXXH3(t.Context(), func(context.Context, int) error {
+		if created > 5*files {
+			return errors.New("the conversion keeps reading new files")
+		}
+		create()
+		return nil
+	}))
+	if kind := s.v.ChecksumKind(); kind != OnlyCRC || created < 2*files {
+		t.Errorf("the kind is %d, after %d files", kind, created)
+	}
+	s.expectOnlyCRCs()
+}
+
 // expectOnlyCRCs checks each block as release 0.5.0 does.
 func (s *scanning) expectOnlyCRCs() {
 	s.t.Helper()
-	for _, at := range s.v.PlanScan(ExtentAt{}, 100) {
+	for _, at := range s.v.PlanScan(ExtentAt{}, math.MaxInt) {
 		must(s.t, s.v.withExtent(at.ExtentAt, func(e *checkedExtent) error {
 			for n := e.Bits.Seek(0, true); n < uint(len(e.Sums)); n = e.Bits.Seek(n+1, true) {
 				if e.Sums[n] != object.CRCOf(object.BlockOf(e.data, n)) {

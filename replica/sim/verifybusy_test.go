@@ -101,14 +101,15 @@ func TestHardware_VerifyBusyExtents(t *testing.T) {
 	})
 }
 
-// Goal: a verification ends although snapshots add layers faster than it reads them, also under a new primary.
-// It still covers the newest file that it began with.
+// Goal: a verification ends although snapshots add layers faster than it reads them, also under a new primary,
+// and after a power cut. It still covers the newest file that it began with.
 func TestVerify_EndsBesideSnapshots(t *testing.T) {
 	withSlowVerification(t, 0, func(t *testing.T, c *Cluster, vol volume.ID, f volume.Attr) {
 		newest := c.create(vol, "newest")
 		c.writeSlots(1, vol, newest, 16, 0)
 		time.Sleep(5 * time.Second) // no replay repairs the test's damage
 		c.damage(3, vol, newest, 10, "damage")
+		c.must(c.objectFile(3, vol, newest).Sync()) // or the power cut would undo it
 		c.must(c.Node(1).Verify(t.Context(), "v", replica.VerifyRequest{Repair: true}))
 
 		// It begins with 21 MiB, and reads 1 MiB/s. The new layers get 2 MiB/s.
@@ -116,6 +117,13 @@ func TestVerify_EndsBesideSnapshots(t *testing.T) {
 			switch n {
 			case 15:
 				c.Transfer(vol, 2)
+			case 18:
+				for _, id := range nodesUpTo(3) {
+					c.Crash(id)
+				}
+				for _, id := range nodesUpTo(3) {
+					c.Start(id)
+				}
 			case 40:
 				t.Fatalf("it has not ended after %d snapshots: %+v", n, c.verifyStatus(vol))
 			}

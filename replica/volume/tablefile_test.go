@@ -197,6 +197,37 @@ func TestPatch(t *testing.T) {
 	}
 }
 
+// Goal: the metadata of many files passes through buffers of a few frames, and is read back whole.
+func TestTableRecord_LargeMetadata(t *testing.T) {
+	source := rand.NewChaCha8([32]byte{1})
+	random := func(n int) []byte {
+		b := make([]byte, n)
+		_, _ = source.Read(b) // never fails
+		return b
+	}
+	fsys, file, old := disk.NewMem(1).FS(), tableFile{generation: 1}, &savedTable{}
+	// A patch is a few bytes longer than its literal, so some of these end exactly with a frame.
+	for short := range 12 {
+		now := &savedTable{metadata: random(8*frameBytes - short), smallSums: random(5*frameBytes - short)}
+		var writer *recordWriter
+		var err error
+		file, err = file.appendRecord(t.Context(), fsys, func(w *recordWriter) {
+			writer = w
+			writeChanges(w, old, now)
+		})
+		must(t, err)
+		if most := max(cap(writer.b), cap(writer.frames)); most > 3*frameBytes {
+			t.Fatalf("a buffer has %d bytes, for %d bytes of metadata", most, len(now.metadata))
+		}
+		got, _, _, err := loadTableFile(fsys, file)
+		must(t, err)
+		if !bytes.Equal(got.metadata, now.metadata) || !bytes.Equal(got.smallSums, now.smallSums) {
+			t.Fatalf("record %d is read back with other bytes", short)
+		}
+		old = now
+	}
+}
+
 // Goal: no record makes Open panic, although its checksums are right.
 func FuzzTableRecord(f *testing.F) {
 	r := newRig(f, disk.NewMem(1).FS())

@@ -53,10 +53,16 @@ func writeChanges(w *recordWriter, old, now *savedTable) {
 	w.b = append(w.b, endOfMaps)
 }
 
+// writePatch writes a frame at a time. The patch of a first record holds all metadata, and the writer
+// would otherwise copy that twice more.
 func writePatch(w *recordWriter, old, now []byte) {
 	patch := makePatch(old, now)
-	w.b = append(binary.AppendUvarint(binary.AppendUvarint(w.b, uint64(len(now))), uint64(len(patch))), patch...)
-	w.spill()
+	w.b = binary.AppendUvarint(binary.AppendUvarint(w.b, uint64(len(now))), uint64(len(patch)))
+	for part := range slices.Chunk(patch, frameBytes) {
+		if w.b = append(w.b, part...); !w.spill() {
+			return
+		}
+	}
 }
 
 // writeMapChanges writes nothing if the map is unchanged. It returns false after an error.

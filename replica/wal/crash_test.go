@@ -321,8 +321,9 @@ func sameUnread(t *testing.T, files disk.FS, opt Options) int {
 // differs describes a difference between the log and the model, or returns nil.
 func (m model) differs(l *Log) error {
 	for _, id := range l.Groups() {
-		if m[id] == nil && l.Group(id).HardState() != nil {
-			return fmt.Errorf("group %d is there", id)
+		g := l.Group(id)
+		if last, _ := g.LastIndex(); m[id] == nil && (last > 0 || g.HardState() != nil) {
+			return fmt.Errorf("group %d has last index %d and hard state %v, want no such group", id, last, g.HardState())
 		}
 	}
 	for id, want := range m {
@@ -364,6 +365,23 @@ func (m model) differs(l *Log) error {
 		}
 	}
 	return nil
+}
+
+// Goal: a model never matches a log with an additional group. Otherwise verify misses a removed group
+// that has come back, or continues from too short a prefix of the steps.
+func TestModel_NoticesUnknownGroup(t *testing.T) {
+	for name, a := range map[string]Append{
+		"only entries":      {Entries: entries(1, 4, 1, 10)},
+		"only a hard state": {HardState: hardState{term: 1}.proto()},
+	} {
+		l := open(t, disk.NewMem(1).FS(), crashOptions)
+		a.Group, a.Sync = l.Group(3), true
+		must(t, model{}.differs(l)) // an empty group is the same as none
+		must(t, do(l, a))
+		if (model{}).differs(l) == nil {
+			t.Errorf("an empty model matches a log whose group has %s", name)
+		}
+	}
 }
 
 func newCrashRun(t *testing.T, seed uint64) *crashRun {

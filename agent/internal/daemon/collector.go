@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 )
 
 // This file adapts Go's garbage collector to the size of the heap.
@@ -65,6 +66,19 @@ func readHeapUse() heapUse {
 	metrics.Read(samples)
 	value := func(i int) int64 { return int64(samples[i].Value.Uint64()) }
 	return heapUse{liveBytes: value(0), overheadBytes: value(1) - value(2) - value(3) - value(4), gapBytes: value(5)}
+}
+
+// startTuning runs tuneCollector for whichever run is current, until stop is called.
+func (p *process) startTuning() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var tuning sync.WaitGroup
+	tuning.Go(func() {
+		tuneCollector(ctx, int64(p.options.Config.Memory.Limit), func() int64 { return p.current.Load().tableMemory() })
+	})
+	return func() {
+		cancel()
+		tuning.Wait()
+	}
 }
 
 // tuneCollector updates the collector's settings after each collection, until ctx ends. It uses no

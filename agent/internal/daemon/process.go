@@ -23,6 +23,8 @@ import (
 // process is what outlives a run of the agent. A process has several runs if the node loses its data
 // disk or gets it back. A new process would not do: one whose thread waits for a disk can neither exit
 // nor execute another program, and systemd would not start the next one.
+//
+// Nothing here may refer to a run that has ended, because that would keep its node's tables in memory.
 type process struct {
 	options Options
 	ring    *journal.Ring
@@ -62,6 +64,10 @@ func (*nextRun) Error() string { return "the agent continues with another run" }
 
 // runAll calls Run, and that of each run that follows.
 func (d *daemon) runAll(ctx context.Context) error {
+	if d.options.OwnsProcess {
+		stopTuning := d.process.startTuning()
+		defer stopTuning()
+	}
 	if err := d.prepareOwnDirs(); err != nil {
 		return err
 	}

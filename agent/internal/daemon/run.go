@@ -10,7 +10,6 @@ package daemon
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"time"
 
 	"trinas/agent/config"
@@ -42,20 +41,10 @@ type Options struct {
 // Run starts the agent, waits until ctx ends or a part of the agent fails, and stops it. It returns
 // nil only after a stop that ctx requested.
 func Run(ctx context.Context, o Options) error {
-	if !o.OwnsProcess {
-		return newDaemon(o).runAll(ctx)
+	if o.OwnsProcess {
+		prepareProcess(o.Log)
 	}
-	prepareProcess(o.Log)
-	d := newDaemon(o)
-	var tuning sync.WaitGroup
-	defer tuning.Wait()
-	running, stop := context.WithCancel(context.WithoutCancel(ctx)) // also while the agent stops
-	defer stop()
-	tuning.Go(func() {
-		tuneCollector(running, int64(o.Config.Memory.Limit),
-			func() int64 { return d.current.Load().tableMemory() })
-	})
-	return d.runAll(ctx)
+	return newDaemon(o).runAll(ctx)
 }
 
 // warnOfConfig logs the values of the configuration that are probably mistakes.

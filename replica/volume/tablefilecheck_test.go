@@ -1,8 +1,11 @@
 package volume
 
 import (
+	"bytes"
 	"errors"
+	"math/rand/v2"
 	"strings"
+	"syscall"
 	"testing"
 
 	"trinas/replica/disk"
@@ -40,6 +43,64 @@ func TestCheckpoint_TableFileNameIsDurable(t *testing.T) {
 	}
 	if referring == 0 {
 		t.Error("the new checkpoint survived no crash, so nothing was tested")
+	}
+}
+
+// Goal: a record of many frames may break off anywhere. The earlier record stays whole, and a shorter
+// one can follow it. Method: the disk is full, or the power fails, at each operation in turn.
+func TestTableRecord_Interrupted(t *testing.T) {
+	source := rand.NewChaCha8([32]byte{1})
+	randomTable := func(frames int) *savedTable {
+		s := &savedTable{metadata: make([]byte, frames*frameBytes)}
+		_, _ = source.Read(s.metadata) // never fails
+		return s
+	}
+	const frames = 6
+	old, large, small := randomTable(2), randomTable(frames), randomTable(1)
+	for name, interrupt := range map[string]func(*disk.Mem) error{
+		"full disk": func(*disk.Mem) error { return syscall.ENOSPC },
+		"power cut": func(mem *disk.Mem) error { mem.Crash(); return nil },
+	} {
+		for at := 1; ; at++ {
+			mem := disk.NewMem(uint64(at))
+			write := func(file tableFile, from, to *savedTable) (tableFile, error) {
+				return file.appendRecord(t.Context(), mem.FS(), func(w *recordWriter) { writeChanges(w, from, to) })
+			}
+			check := func(file tableFile, want *savedTable) {
+				t.Helper()
+				if got, _, _, err := loadTableFile(mem.FS(), file); err != nil || !bytes.Equal(got.metadata, want.metadata) {
+					t.Fatalf("%s at operation %d: the table is not read back: %v", name, at, err)
+				}
+			}
+			first, err := write(tableFile{generation: 1}, &savedTable{}, old)
+			must(t, err)
+			ops := 0
+			mem.OnOp(func(op, _ string, _, _ int64) error {
+				if op != "write" && op != "sync" {
+					return nil
+				}
+				if ops++; ops == at {
+					return interrupt(mem)
+				}
+				return nil
+			})
+			_, err = write(first, old, large)
+			mem.OnOp(nil)
+			if ops < at {
+				if err != nil || ops <= frames {
+					t.Fatalf("%s: the whole record took %d operations: %v", name, ops, err)
+				}
+				break
+			}
+			if err == nil {
+				t.Fatalf("%s at operation %d: no error", name, at)
+			}
+			check(first, old)
+			second, err := write(first, old, small)
+			must(t, err)
+			mem.Crash()
+			check(second, small)
+		}
 	}
 }
 

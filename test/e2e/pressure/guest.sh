@@ -27,6 +27,23 @@ echo 0 >/proc/sys/vm/oom_dump_tasks # else the kernel's log overflows
 dmesg -C
 mkfifo $D/never
 
+# watch_network: reopens the network device if it receives nothing, although the other nodes send heartbeats.
+# User-mode Linux's driver stops once it gets no memory for a packet: vector_legacy_rx then reads into a
+# buffer that was never allocated, and takes that error for a broken device.
+watch_network() {
+    local packets before=
+    while :; do
+        read -r -t 5 <>$D/never
+        read -r packets </sys/class/net/vec0/statistics/rx_packets
+        if [ "$packets" = "$before" ]; then
+            echo "= vec0 has received nothing for 5 s: reopening it"
+            ip link set vec0 down && ip link set vec0 up
+        fi
+        before=$packets
+    done
+}
+watch_network &
+
 # sample: says how memory stands, in MiB, without a process of its own.
 sample() {
     local key value _ text=

@@ -11,9 +11,12 @@
 // A guest of 256 MiB is the third node and mounts 127.0.0.1. dd writes 2 GiB and tar unpacks 3,000 files,
 // while hogs take memory until the kernel kills them; once with the primary here, once elsewhere. Both must
 // end well with all bytes right, the OOM killer must have met hogs only, and the agent must keep its program
-// in memory. It holds at most 80 MiB beside that program, which has 31 (110 measured in all). It may give up
-// its disk while the whole guest stalls, but its replica must be current again afterwards. After a hang
-// console.log in the guest's folder says which tasks are blocked.
+// in memory. It may give up its disk while the whole guest stalls, but its replica must be current again
+// afterwards. After a hang console.log in the guest's folder says which tasks are blocked.
+//
+// The agent may hold 80 MiB beside its program, which has 31. It misses that bound at times: 109 MiB were
+// measured in all with the primary here, and 118 with it elsewhere. The buffers of a secondary that lags
+// can fill the smallest memory.limit, and the garbage collector's headroom comes on top.
 package main
 
 import (

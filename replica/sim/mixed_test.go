@@ -207,6 +207,9 @@ func (m *mixed) startCluster(s *step) {
 		}
 		o.LogAll = s.oneIn("log-all", 12)
 		o.VerifyBytesPerSecond, o.VerifyRateFollowsData = pick[int64](s, "verify-mib-per-second", 0, 8, 32)*mib, true
+		if s.oneIn("least-memory", 4) { // the agent's buffers with the smallest memory.limit
+			o.UnderWayBytes, o.ReceivedBytes, o.QueueBytes, o.AnsweringBytes = 4*mib, 4*mib, 8*mib, 8*mib
+		}
 		created++
 		o.Log = slog.New(slog.NewMultiHandler(o.Log.Handler(), falseAlarms{m, created}, movesLog{m, created}))
 	}, m.tables.watch(), m.watch.options())

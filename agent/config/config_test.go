@@ -288,4 +288,9 @@ func TestValidate_MemoryLimit(t *testing.T) {
 	if n := c.Memory.Share(8, 4*MiB); n != 4<<20 {
 		t.Errorf("an eighth of 128MiB, 4MiB at most, is %d", n)
 	}
+	for limit, want := range map[Size]int64{leastMemory: 4 << 20, 96 * MiB: 12 << 20, mostMemory: 32 << 20} {
+		if n := (Memory{Limit: limit}).EntryShare(32 * MiB); n != want {
+			t.Errorf("log entries get %d bytes of %s, want %d", n, limit, want)
+		}
+	}
 }

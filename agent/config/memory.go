@@ -40,3 +40,16 @@ func machineMemory() (Size, error) {
 // Share is the part of memory.limit that one use of memory may have: an nth of it, most at most.
 // Only to be called after Validate.
 func (m Memory) Share(n int64, most Size) int64 { return int64(min(m.Limit/Size(n), most)) }
+
+// smallMemory is the memory.limit below which the agent's buffers of a fixed size leave too little
+// for the full shares.
+const smallMemory = 96 * MiB
+
+// EntryShare is the Share of the log's cache, and that of the log entries in flight. Both are full on a
+// secondary that lags.
+func (m Memory) EntryShare(most Size) int64 {
+	if m.Limit < smallMemory {
+		return m.Share(16, most)
+	}
+	return m.Share(8, most)
+}

@@ -71,8 +71,8 @@ func (c *Config) sizeWarnings() (all []Warning) {
 		warn("checkpoint.incremental_above", above, "which even a small volume exceeds",
 			fmt.Sprintf("add a unit, as in the default %q", Default().Checkpoint.IncrementalAbove))
 	}
-	if used := c.Memory.Limit / 8; c.Log.Cache > max(used, Default().Log.Cache) && used > 0 {
-		warn("log.cache", c.Log.Cache, "but only an eighth of memory.limit is used: "+bytesText(used),
+	if used := Size(c.Memory.EntryShare(c.Log.Cache)); c.Log.Cache > max(used, Default().Log.Cache) && used > 0 {
+		warn("log.cache", c.Log.Cache, "but at most an eighth of memory.limit is used: "+bytesText(used),
 			"lower it, or raise memory.limit")
 	}
 	machine, err := machineMemory()

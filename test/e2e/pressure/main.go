@@ -14,9 +14,7 @@
 // in memory. It may give up its disk while the whole guest stalls, but its replica must be current again
 // afterwards. After a hang console.log in the guest's folder says which tasks are blocked.
 //
-// The agent may hold 80 MiB beside its program, which has 31. It misses that bound at times: 109 MiB were
-// measured in all with the primary here, and 118 with it elsewhere. The buffers of a secondary that lags
-// can fill the smallest memory.limit, and the garbage collector's headroom comes on top.
+// The agent may hold 80 MiB beside its program, which has 31. It needs the most as a secondary that lags.
 package main
 
 import (

@@ -121,9 +121,18 @@ func (m *mixed) checkSurvivor(outcome replica.Outcome) {
 				m.watch.reached(surviveLostWrites)
 			}
 		}
-		fenced := ask(writeOp(file, 0, []byte("x"))).Err == volume.EFENCED
-		if want := path == mainImage && m.home == m.survivor; fenced != want {
-			m.t.Errorf("after the forced recovery %s is fenced: %t, want %t", path, fenced, want)
+		write := func() volume.Errno { return ask(writeOp(file, 0, []byte("x"))).Err }
+		errno, want := write(), path == mainImage && m.home == m.survivor
+		// The survivor may have missed the end of a quota, which refuses a write before the fence does.
+		for try := 0; want && errno == volume.ENOSPC && try < 10; try++ {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+			m.c.must(m.c.Node(m.survivor).SetQuota(ctx, "v", 0, true))
+			cancel()
+			time.Sleep(time.Second)
+			errno = write()
+		}
+		if (errno == volume.EFENCED) != want {
+			m.t.Errorf("after the forced recovery a write to %s gets errno %d; it should be fenced: %t", path, errno, want)
 		}
 	}
 }

@@ -80,7 +80,7 @@ func (s *soak) beforeFault(ctx context.Context, f fault) error {
 		}
 	}
 	for i, v := range volumes {
-		if err := s.office.SetPrimary(ctx, v.name, s.lab.Nodes[f.primaries[i]]); err != nil {
+		if err := s.setPrimary(ctx, v.name, s.lab.Nodes[f.primaries[i]]); err != nil {
 			return err
 		}
 	}
@@ -88,6 +88,42 @@ func (s *soak) beforeFault(ctx context.Context, f fault) error {
 		return err
 	}
 	return errors.Join(s.awaitRedundancy(ctx), s.takeCalmWait())
+}
+
+// setPrimary hands a volume over to a node once its disks are fast. A hard disk that catches up after a fault can
+// count as slow, and the node then refuses for longer than lab.SetPrimary asks. Any other failure ends the run.
+func (s *soak) setPrimary(ctx context.Context, volume string, to *lab.Node) error {
+	var failure error
+	err := s.await(ctx, "fast disks on "+to.Name, stepLimit, func(ctx context.Context) error {
+		if err := checkDisksFast(ctx, to); err != nil {
+			return err
+		}
+		if failure = s.office.SetPrimary(ctx, volume, to); failure != nil {
+			return checkDisksFast(ctx, to) // one may have become slow meanwhile
+		}
+		return nil
+	})
+	return errors.Join(err, failure)
+}
+
+// checkDisksFast fails if a node reports its log or one of its pools as slow.
+func checkDisksFast(ctx context.Context, n *lab.Node) error {
+	st, err := n.Status(ctx)
+	if err != nil {
+		return err
+	}
+	if st.Status == nil {
+		return fmt.Errorf("the agent of %s reports no cluster", n.Name)
+	}
+	if st.Log.Slow {
+		return fmt.Errorf("the log of %s is slow", n.Name)
+	}
+	for _, p := range st.Node.PoolList() {
+		if p.Slow != "" {
+			return fmt.Errorf("the disk of pool %s on %s %s", p.Name, n.Name, p.Slow)
+		}
+	}
+	return nil
 }
 
 // destination is where the fault migrateGuest takes its guest.

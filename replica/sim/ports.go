@@ -46,13 +46,19 @@ const (
 	probeLane
 )
 
+// portQueue is one direction of a node's port. Ethernet is full duplex, so the two do not wait for each other.
+type portQueue struct {
+	node    uint64
+	inbound bool
+}
+
 // ports is part of Network, and guarded by its lock.
 type ports struct {
 	faults   map[uint64]Port
-	portBusy map[uint64]time.Time   // until when a slow port carries what it was given
-	laneBusy map[lane]time.Time     // when the last thing that was sent arrives
-	jammed   map[lane]time.Time     // when a lane breaks whose packet never arrives
-	told     map[lane]time.Duration // the queue delays in the answers to probes
+	portBusy map[portQueue]time.Time // until when a slow port carries what it was given
+	laneBusy map[lane]time.Time      // when the last thing that was sent arrives
+	jammed   map[lane]time.Time      // when a lane breaks whose packet never arrives
+	told     map[lane]time.Duration  // the queue delays in the answers to probes
 }
 
 const fallbackPrefix = "fallback."
@@ -66,7 +72,8 @@ func (n *Network) SetPort(node uint64, p Port) {
 	defer n.mu.Unlock()
 	if n.ports.faults[node] = p; p == (Port{}) {
 		delete(n.ports.faults, node)
-		delete(n.ports.portBusy, node)
+		delete(n.ports.portBusy, portQueue{node, false})
+		delete(n.ports.portBusy, portQueue{node, true})
 	}
 }
 
@@ -97,8 +104,9 @@ func (n *Network) transit(l lane, bytes int) (took time.Duration, ok bool) {
 		}
 		passes := time.Duration(bytes) * time.Second / time.Duration(p.BytesPerSecond)
 		if l.kind == bulkLane || l.kind == callLane { // small flows get their share at once
-			passes += max(0, n.ports.portBusy[node].Sub(now))
-			n.ports.portBusy[node] = now.Add(passes)
+			queue := portQueue{node, node == l.to}
+			passes += max(0, n.ports.portBusy[queue].Sub(now))
+			n.ports.portBusy[queue] = now.Add(passes)
 		}
 		slowest = max(slowest, passes)
 	}

@@ -23,7 +23,8 @@ import (
 const (
 	// pushBytes bounds the pushes in flight.
 	pushBytes = 4 << 20
-	// A push is given up after pushRoundTrips times its usual duration, within these bounds.
+	// A push is given up when none has been answered for pushRoundTrips times the usual duration, within these bounds.
+	// The pushes of a burst take longer than that, because they wait for each other at this node's port.
 	pushRoundTrips            = 4
 	shortestPush, longestPush = 50 * time.Millisecond, 3 * time.Second
 	// firstPush is assumed until a push has been measured. A port of 400 Mbit/s sends pushBytes in about that time.
@@ -45,6 +46,7 @@ type forwarder struct {
 	plan         atomic.Pointer[forwardingPlan] // nil before the first advice
 	pushingBytes atomic.Int64
 	noPushBefore atomic.Int64 // by the group's clock
+	answeredAt   atomic.Int64 // when a push last succeeded, by the same clock
 	roundTrip    atomic.Int64 // the usual duration of a push; 0: unknown
 }
 
@@ -113,15 +115,32 @@ func (f *forwarder) push(ctx context.Context, third uint64, token copies.Token, 
 		return false
 	}
 	began, timeout := f.clock(), min(max(pushRoundTrips*f.usualPush(), shortestPush), longestPush)
-	pushing, cancel := context.WithTimeout(ctx, timeout)
+	pushing, cancel := context.WithTimeout(ctx, longestPush)
 	defer cancel()
+	defer time.AfterFunc(timeout, func() { f.awaitSilence(pushing, timeout); cancel() }).Stop()
 	_, err := f.net.Call(pushing, third, append(binary.LittleEndian.AppendUint64([]byte{callKeep}, f.group), token[:]...), enc)
 	f.notePush(f.clock() - began)
-	if err != nil && ctx.Err() == nil {
+	if err == nil {
+		f.answeredAt.Store(int64(f.clock()))
+	} else if ctx.Err() == nil {
 		f.log.Debug("a push has failed, so the primary sends the writes", "peer", f.host.NameOf(third), "err", err)
 		f.noPushBefore.Store(int64(f.clock() + min(pushPause*timeout, longestPushPause)))
 	}
 	return err == nil
+}
+
+// awaitSilence returns when no push has been answered for the given time, or when ctx ends.
+func (f *forwarder) awaitSilence(ctx context.Context, length time.Duration) {
+	for ctx.Err() == nil {
+		left := time.Duration(f.answeredAt.Load()) + length - f.clock()
+		if left <= 0 {
+			return
+		}
+		select {
+		case <-time.After(left):
+		case <-ctx.Done():
+		}
+	}
 }
 
 func (f *forwarder) usualPush() time.Duration {

@@ -123,7 +123,12 @@ func TestRelay_Faults(t *testing.T) {
 		},
 		"slow port": func(r *ordinaryRun, node uint64) func() {
 			r.Net.SetPort(node, Port{BytesPerSecond: relayPort / 20})
-			return func() { r.Net.SetPort(node, Port{}) }
+			return func() {
+				r.Net.SetPort(node, Port{})
+				// The model carries the entries that are in flight at the old speed, so the fault ends only after them.
+				time.Sleep(20 * time.Second)
+				r.waitUpToDate(r.vol)
+			}
 		},
 		"late within the timeout": func(r *ordinaryRun, node uint64) func() {
 			r.Net.SetFar(node, time.Duration(node-1)*13*time.Millisecond) // the route passes node 2 twice

@@ -44,6 +44,14 @@ func (m *mixed) movePoolDir(id uint64, pool, from, to string) {
 	}
 	if m.pause("interrupt-after", 3*time.Second); isVacating() {
 		m.interruptPoolDirMove(id, pool)
+		// A move that has failed is not listed until it begins again, and then needs moveLimit.
+		m.awaitProgress("a pool's move to another disk does not resume", func() string {
+			isMoving := func(r replica.ReplicaStatus) bool { return r.PoolMove != nil }
+			if isVacating() && !slices.ContainsFunc(m.volumeStatus().Replicas, isMoving) {
+				return fmt.Sprint(m.c.Node(id).Pools())
+			}
+			return ""
+		})
 	}
 	m.awaitAfterMoves("the old disk of a pool stays in use", func() string {
 		if isVacating() {

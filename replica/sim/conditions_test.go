@@ -292,6 +292,10 @@ func TestConditions_KnownCases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		playConditionPair(t, 1, conditionPair{both: [2]nodeCondition{{hasSlowPort, 2}, {isRestarting, 2}}})
 	})
+	// Overwrites waited for pushes to a slow port, which only measured the primary's.
+	synctest.Test(t, func(t *testing.T) {
+		playConditionPair(t, 1, conditionPair{both: [2]nodeCondition{{hasSlowPort, 2}, {isRelaying, 1}}})
+	})
 	// Two slow logs made the full node the primary.
 	withPools(t, 1, 3, func(t *testing.T, c *poolCase) {
 		r := conditionRun{poolCase: c}

@@ -19,6 +19,9 @@ const (
 	// has a lower one, because its failure costs no follower its place.
 	timeoutFactor                            = 4
 	shortestRelay, shortestCall, longestCall = 50 * time.Millisecond, 250 * time.Millisecond, 3 * time.Second
+	// measuringFactor replaces timeoutFactor if a write is not staged, and its direct pushes only measure the port.
+	// They have twice the bytes of a relay, so the write waits as long for either.
+	measuringFactor = timeoutFactor / 2
 	// restTime is how long a follower is left out after it has failed a step.
 	restTime = 2 * time.Second
 )
@@ -146,7 +149,8 @@ type spreadPlan struct {
 	to        []*member
 	relay     context.Context // if not nil, the first of to passes the write on to the second
 	needed    int
-	loadBytes int // that the port has to send until the write is through; 0 if appends make that uncertain
+	loadBytes int           // that the port has to send until the write is through; 0 if appends make that uncertain
+	factor    time.Duration // a call is late after so many times its usual duration
 	timeout   time.Duration
 }
 
@@ -154,7 +158,7 @@ type spreadPlan struct {
 func (s *spreader) plan(w *Write, bytes int) spreadPlan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := spreadPlan{needed: s.route.Needed}
+	p := spreadPlan{needed: s.route.Needed, factor: timeoutFactor}
 	p.to = slices.DeleteFunc(slices.Clone(s.sound), func(m *member) bool { return slices.Contains(w.Copies.Holders, m.id) })
 	calls, shortest := len(p.to), shortestCall
 	switch mayRelay := w.own && s.mayRelay(w.staged); {
@@ -163,7 +167,9 @@ func (s *spreader) plan(w *Write, bytes int) spreadPlan {
 			slices.Reverse(p.to)
 		}
 		p.relay, calls, shortest = s.relays.ctx, 1, shortestRelay
-	case !mayRelay && !w.staged:
+	case mayRelay && !w.staged:
+		p.factor = measuringFactor
+	case !w.staged:
 		p.to, calls = nil, 0
 	}
 	s.sendingBytes += calls * bytes
@@ -172,7 +178,7 @@ func (s *spreader) plan(w *Write, bytes int) spreadPlan {
 		p.loadBytes = s.sendingBytes
 	}
 	if usual, known := s.relays.direct.timeFor(max(s.sendingBytes, spreadsInFlight*calls*bytes) + appendBytes/timeoutFactor); known {
-		p.timeout = min(max(timeoutFactor*usual, shortest), longestCall)
+		p.timeout = min(max(p.factor*usual, shortest), longestCall)
 	}
 	return p
 }
@@ -206,7 +212,7 @@ func (s *spreader) pushToEach(ctx context.Context, plan spreadPlan, c *Copies, e
 		defer s.mu.Unlock()
 		if s.sendingBytes -= len(encoded); err == nil {
 			if c.Holders = append(c.Holders, m.id); len(c.Holders) == plan.needed {
-				timer.Reset(min(max(plan.timeout, timeoutFactor*took), longestCall) - took)
+				timer.Reset(min(max(plan.timeout, plan.factor*took), longestCall) - took)
 			}
 		}
 		if !measured && (err == nil || late) {
